@@ -26,6 +26,7 @@ from harness.needs import require
 from harness.piko import ROOT, Piko, binary
 from harness.ports import free_port
 from harness.process import Process
+from harness.real import Postgres
 from harness.usage import eventually
 from peer.client import fetch
 from peer.wire import connect
@@ -573,3 +574,97 @@ def test_the_rpm_installs_upgrades_and_keeps_the_configuration(debian, release, 
         assert not (root / "usr/bin/piko").exists()
     finally:
         shutil.rmtree(root)
+
+
+def add_program(root):
+    """Installs the program under test as the archive does. A debug build also needs its libraries."""
+    shutil.copy(binary(), root / "usr/local/bin/piko")
+    libraries = subprocess.run(["ldd", binary()], capture_output=True, text=True, check=False).stdout
+    for library in re.findall(r"=> /(\S+)", libraries):
+        if not (root / library).exists():
+            (root / library).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(f"/{library}", root / library)
+
+    units = root / "usr/local/lib/systemd/system"
+    (units / "piko-.service.d").mkdir(parents=True)
+    shutil.copy(ROOT / "scripts/package/sandbox.conf", units / "piko-.service.d")
+    for unit in ROOT.glob("scripts/package/*.service"):
+        shutil.copy(unit, units)
+
+
+@pytest.fixture
+def hosts(debian, tmp_path):
+    """A router, and a server, a database's machine and a laptop, each in a network of its own."""
+    with contextlib.ExitStack() as stack:
+        router = Process(["unshare", "--net", "sh", "-c", "echo ready; exec sleep infinity"], tmp_path, "router")
+        stack.callback(router.kill)
+        eventually(lambda: router.out)
+        at_router = ["nsenter", "--target", router.pid, "--net"]
+
+        machines = []
+        for name, four, six in (("server", "203.0.113.", "2001:db8::"), ("db", "10.0.1.", "fd01::"),
+                                ("laptop", "10.0.2.", "fd02::")):
+            root = tmp_path / name
+            run("cp", "-a", debian, root)
+            stack.callback(shutil.rmtree, root)
+            add_program(root)
+            machines.append(Machine(root, tmp_path / f"{name}.log"))
+            stack.callback(machines[-1].stop)
+            run(*at_router, "ip", "link", "add", name, "type", "veth", "peer", "eth0", "netns", machines[-1].first)
+            script = f"ip addr add {four}$1/24 dev $0; ip addr add {six}$1/64 dev $0 nodad; ip link set $0 up"
+            run(*at_router, "sh", "-ec", script, name, 1)
+            script += f"; ip route add default via {four}1; ip -6 route add default via {six}1"
+            run("nsenter", "--target", machines[-1].first, "--net", "sh", "-ec", script, "eth0", 7)
+        yield at_router, *machines
+
+
+@long
+@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
+@pytest.mark.parametrize("way", ["IPv4", "IPv6", "proxy"])
+def test_two_machines_no_domain_one_token(hosts, tmp_path, way):
+    at_router, server, db, laptop = hosts
+    [six] = commands("use-cases/single-server.md", "Without a domain")
+    init, start, agent_token, client_token, install, connect = six.splitlines()
+    if way == "IPv6":
+        init = init.replace("203.0.113.7", "2001:db8::7")
+
+    with contextlib.ExitStack() as stack:
+        variables = ""
+        if way == "proxy":  # The router forwards no packets.
+            (tmp_path / "proxy.conf").write_text("Port 3128\nTimeout 600\nMaxClients 100\n")
+            proxy = Process([*at_router, "tinyproxy", "-d", "-c", tmp_path / "proxy.conf"], tmp_path, "proxy")
+            stack.callback(proxy.kill)
+            eventually(lambda: ":3128" in run(*at_router, "ss", "-ltn"))
+            variables = "export HTTPS_PROXY=http://10.0.1.1:3128\n"
+        else:
+            run(*at_router, "sysctl", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1")
+
+        # The database and psql are this machine's.
+        postgres = Postgres(tmp_path)
+        stack.callback(postgres.kill)
+        relay = ["systemd-socket-activate", "--listen=127.0.0.1:5432", "/lib/systemd/systemd-socket-proxyd",
+                 f"{postgres.base}/.s.PGSQL.{postgres.port}"]
+        stack.callback(Process(["nsenter", "--target", db.first, "--net", *relay], tmp_path, "relay").kill)
+
+        def psql(fails=False):
+            env = {"HOME": str(laptop.root / "root"), "XDG_CONFIG_HOME": "", "PGUSER": "postgres",
+                   "PATH": f"{laptop.root}/usr/local/bin:{os.environ['PATH']}"}
+            script = f"cd; {variables}echo 'select 6 * 7' | {{ {connect}\n}}"
+            return run("nsenter", "--target", laptop.first, "--net", "sh", "-ec", script, env=env, fails=fails)
+
+        server.sh(f"{init}\n{start}\n{agent_token}\n{client_token}")
+        shutil.copy(server.root / "root/db.token", db.root / "root")
+        shutil.copy(server.root / "root/ann.token", laptop.root / "root")
+        assert "connected as db" in db.sh(variables + install)
+        assert re.search(r"You are ann at .*\b42\b", psql(), re.DOTALL)
+
+        server.sh("systemctl restart piko-server")
+        db.sh("systemctl restart piko-agent@db")
+        assert re.search(r"\b42\b", psql())
+
+        # Another server gets the address.
+        server.sh(f"systemctl stop piko-server; rm -r /etc/piko\n{init}\n{start}")
+        assert "does not match the pin" in psql(fails=True)
+        eventually(lambda: "does not match the pin" in db.sh("journalctl -u piko-agent@db -o cat"), 60)
+        log = server.sh("journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID piko-server)")
+        assert "handshake failed" in log and "token" not in log

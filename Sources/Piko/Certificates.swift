@@ -16,20 +16,26 @@ final class Certificates: Sendable {
     private static let maxAge: TimeAmount = .minutes(1)
 
     private let options: PikoOptions
+    private let pins: KeyPins?
     private let reading = Mutex<Reading?>(nil)
 
-    init(_ options: PikoOptions) { self.options = options }
+    init(_ options: PikoOptions, pins: KeyPins?) {
+        self.options = options
+        self.pins = pins
+    }
 
     /// Whether the system's root certificates suffice.
-    var isEmpty: Bool { options.rootCertificates == nil && options.certificate == nil && options.key == nil }
+    var isEmpty: Bool { !hasFiles && pins == nil }
+
+    private var hasFiles: Bool { (options.rootCertificates ?? options.certificate ?? options.key) != nil }
 
     /// Reads the files unless that happened within the last minute.
     func read() throws(PikoError) -> TLSContext {
         let now = Deadline.now
-        if let last = reading.withLock({ $0 }), now - last.at < Self.maxAge { return last.context }
+        if let last = reading.withLock({ $0 }), !hasFiles || now - last.at < Self.maxAge { return last.context }
         do throws(TLSFault) {
             let context = try TLSContext.client(
-                certificate: options.certificate, key: options.key, roots: options.rootCertificates)
+                certificate: options.certificate, key: options.key, roots: options.rootCertificates, pins: pins)
             reading.withLock { $0 = Reading(context: context, at: now) }
             return context
         } catch {

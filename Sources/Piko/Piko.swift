@@ -40,6 +40,17 @@ public struct Piko: Sendable {
         access = ServerAccess(upstream: ("url", url), proxy: ("url", url), token, options, logger)
     }
 
+    /// The server that a token names. The tokens of a server from `piko server init --address` have its URL and the
+    /// hash of its public key. A later token in the same file cannot lead to another server.
+    ///
+    /// - Parameters:
+    ///   - token: one without a URL is reported when the program listens or connects.
+    ///   - options: certificates, timeouts and the number of tunnels.
+    ///   - logger: as for ``init(url:token:options:logger:)``.
+    public init(token: PikoToken, options: PikoOptions = PikoOptions(), logger: Logger = Logger(label: "piko")) {
+        access = ServerAccess(upstream: nil, proxy: nil, token, options, logger)
+    }
+
     /// A server whose ports have different URLs.
     ///
     /// ```swift

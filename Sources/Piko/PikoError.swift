@@ -110,6 +110,7 @@ extension PikoError {
         case .notTLS: "; check whether a firewall has sent this response, or the port lacks TLS"
         case .authority: "; " + failure.facts.untrustedHint(peer: "server", setting: "PikoOptions.rootCertificates")
         case .clientCertificate: "; set PikoOptions.certificate and PikoOptions.key"
+        case .otherKey: "; no token was sent. If the server has a new key, get a new token"
         case .otherName, .date, .oldTLS, .other: ""
         }
     }

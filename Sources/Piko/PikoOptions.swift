@@ -36,6 +36,9 @@ public struct PikoToken: Sendable, CustomStringConvertible {
 public struct PikoOptions: Sendable {
     /// A PEM file with the certificate authorities to trust; nil for those of the system.
     public var rootCertificates: String?
+    /// The hash of the server's public key, as for curl's `--pinnedpubkey`: `sha256//BASE64`. Without
+    /// `rootCertificates`, nothing else is verified. nil for the token's pin, if the URL is the token's.
+    public var pin: String?
     /// A PEM file with the certificate of this program, for servers that ask for one.
     public var certificate: String?
     /// A PEM file with the key of `certificate`.

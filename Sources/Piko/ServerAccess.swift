@@ -15,21 +15,23 @@ final class ServerAccess: Sendable {
 
     let logger: Logger
     let resumptionWarning: ResumptionWarning
-    private let upstream: URLText
-    private let proxy: URLText
+    /// nil: that of the token.
+    private let upstream: URLText?
+    private let proxy: URLText?
     private let token: PikoToken?
     private let options: PikoOptions
-    private let certificates: Certificates
+    private let certificates: Mutex<[KeyPins?: Certificates]> = Mutex([:])
+    /// What the first token that could be read says about its server. Later tokens do not change it.
+    private let tokenServer: Mutex<PinnedServer??> = Mutex(.none)
     private let pools: Mutex<[LoopBound<EndpointConnectionPool>]> = Mutex([])
 
-    init(upstream: URLText, proxy: URLText, _ token: PikoToken?, _ options: PikoOptions, _ logger: Logger) {
+    init(upstream: URLText?, proxy: URLText?, _ token: PikoToken?, _ options: PikoOptions, _ logger: Logger) {
         self.upstream = upstream
         self.proxy = proxy
         self.token = token
         self.options = options
         self.logger = logger
         resumptionWarning = ResumptionWarning(logger: logger)
-        certificates = Certificates(options)
     }
 
     deinit {
@@ -75,22 +77,45 @@ final class ServerAccess: Sendable {
 
     private var timeout: TimeAmount { max(TimeAmount(options.timeout), .milliseconds(1)) }
 
-    private func link(to url: URLText) throws(PikoError) -> ServerDialSettings {
-        guard let valid = ConfiguredURL(url.text) else {
-            throw PikoError(
-                .configuration,
-                "\(url.parameter): expected an http or https URL such as https://piko.example.com, got \"\(url.text)\"")
-        }
-        var link = ServerDialSettings(url: valid)
-        link.tls = try tls(for: valid)
-        link.tokenFileKey = "token"
+    private func link(to url: URLText?) throws(PikoError) -> ServerDialSettings {
+        var connect: ForwardConnectConfiguration = ForwardConnectConfiguration()
         switch token?.source {
-        case .text(let text): link.token = text
-        case .file(let path): link.tokenFile = path
+        case .text(let text): connect.token = text
+        case .file(let path): connect.tokenFile = path
         case nil: break
         }
-        link.proxy = try outboundProxy(for: valid)
+        if let url { connect.url = try parse(url) }
+        connect.tls.rootCAs = options.rootCertificates ?? ""
+        connect.tls.pin = options.pin.flatMap { KeyPins($0) }
+
+        if let server = try server(in: connect, isNeeded: url == nil) { connect.adopt(server, hasURL: url != nil) }
+        if let pin = options.pin, KeyPins(pin) == nil || connect.url.scheme != .https {
+            throw PikoError(.configuration, "pin: expected an https URL, and \(KeyPins.expected), got \"\(pin)\"")
+        }
+
+        var link = ServerDialSettings(connect, tls: try tls(for: connect.url, pins: connect.tls.pin))
+        link.tokenFileKey = "token"
+        link.proxy = try outboundProxy(for: connect.url)
         return link
+    }
+
+    private func parse(_ url: URLText) throws(PikoError) -> ConfiguredURL {
+        if let valid = ConfiguredURL(url.text) { return valid }
+        throw PikoError(
+            .configuration,
+            "\(url.parameter): expected an http or https URL such as https://piko.example.com, got \"\(url.text)\"")
+    }
+
+    private func server(in connect: ForwardConnectConfiguration, isNeeded: Bool) throws(PikoError) -> PinnedServer? {
+        let server: PinnedServer? = tokenServer.withLock { first in
+            if let first { return first }
+            let token: UnverifiedToken = UnverifiedToken(of: connect)
+            if token.isJWT { first = .some(token.server) }
+            return token.server
+        }
+        guard server == nil, isNeeded else { return server }
+        throw PikoError(
+            .configuration, "token: expected a readable token that has its server's URL; or use Piko(url:token:)")
     }
 
     private func outboundProxy(for url: ConfiguredURL) throws(PikoError) -> OutboundProxy? {
@@ -105,7 +130,12 @@ final class ServerAccess: Sendable {
         }
     }
 
-    private func tls(for url: ConfiguredURL) throws(PikoError) -> (@Sendable () -> TLSContext)? {
+    private func tls(for url: ConfiguredURL, pins: KeyPins?) throws(PikoError) -> (@Sendable () -> TLSContext)? {
+        let certificates: Certificates = certificates.withLock { all in
+            let own: Certificates = all[pins] ?? Certificates(options, pins: pins)
+            all[pins] = own
+            return own
+        }
         guard url.scheme == .https, !certificates.isEmpty else { return nil }
         _ = try certificates.read()
         return certificates.current

@@ -59,9 +59,12 @@ extension SavedLogin {
             ?? []
     }
 
+    /// The same without saved tokens.
+    static var ofSSO: [SavedLogin] { all.filter { $0.port == nil } }
+
     /// The newest login for this process's server. The first read pins that server, even if the user then logs in to
     /// another one. After a logout, the command keeps the login that it read last.
-    fileprivate static var current: SavedLogin? {
+    fileprivate static func current(among all: [SavedLogin]) -> SavedLogin? {
         first.withLock { first in
             first = all.first { first == nil || $0.url == first?.url } ?? first
             return first
@@ -74,28 +77,28 @@ extension SavedLogin {
 extension Loaded {
     /// Uses the user's login if the command line has no token. The login's server is the default URL, and the login is
     /// never sent to another server.
-    /// - Parameter address: which of the login's URLs the command connects to.
-    mutating func applySavedLoginIfNoToken(
-        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
-        address: KeyPath<SavedLogin, ConfiguredURL>
+    mutating func applySavedLoginIfNoToken<Connect: ServerConnectionSettings>(
+        for part: WritableKeyPath<Configuration, Connect>
     ) {
-        guard let path = SavedLogin.path, let last = SavedLogin.current, configuration[keyPath: part].token.isEmpty,
-            configuration[keyPath: part].tokenFile.isEmpty
+        let all: [SavedLogin] = SavedLogin.all.filter { $0.serves(Connect.port) }
+        guard let path = SavedLogin.path, let last = SavedLogin.current(among: all),
+            configuration[keyPath: part].token.isEmpty, configuration[keyPath: part].tokenFile.isEmpty
         else { return }
 
         let isGiven = setsURL(part)
         let url = configuration[keyPath: part].url
-        let own = isGiven ? SavedLogin.all.first { $0.mayBeSent(to: url) || url.isSubdomain(of: $0.url) } ?? last : last
+        let match: SavedLogin? = SavedLogin.select(from: all, for: url) ?? all.first { url.isSubdomain(of: $0.url) }
+        let own = isGiven ? match ?? last : last
         // Use the login's URL if the user has given none. A client may also give the URL of an endpoint, which is a
         // subdomain of the server's URL, and that is replaced too. An agent keeps such a subdomain, because it may be
         // the address of the upstream port.
-        if !isGiven || address == \SavedLogin.url && configuration[keyPath: part].url.isSubdomain(of: own.url) {
-            configuration[keyPath: part].url = own[keyPath: address]
+        if !isGiven || Connect.port == .proxy && configuration[keyPath: part].url.isSubdomain(of: own.url) {
+            configuration[keyPath: part].url = Connect.port == .proxy ? own.url : own.agents
         }
 
         guard own.mayBeSent(to: configuration[keyPath: part].url) else { return }
         configuration[keyPath: part].loginFile = path
-        configuration[keyPath: part].tls.trustCA(ofLoginAt: own.url)
+        configuration[keyPath: part].tls.trust(own)
     }
 
     /// Whether the user has set `connect.url`. It applies the file to a copy with an invalid port, because a comparison
@@ -115,17 +118,23 @@ extension StatusConfiguration {
     /// tunnel, gets the most recent login. Another host gets a login only if the user has logged in there.
     mutating func applySavedLoginIfNoToken() {
         guard token.isEmpty, tokenFile.isEmpty else { return }
-        let all = SavedLogin.all
+        let all = SavedLogin.ofSSO
         let own = SavedLogin.select(from: all, for: url)
         token = (own ?? (url.isOnThisMachine ? all.first : nil))?.login ?? ""
-        if let own { tls.trustCA(ofLoginAt: own.url) }
+        if let own { tls.trust(own) }
     }
 }
 
 extension ClientTLSConfiguration {
-    /// Uses the CA bundle that `piko login` saved for a server, unless a CA bundle is configured already.
+    /// Uses the CA bundle that `piko login` saved for a server, unless a CA bundle or a pin is configured already.
     mutating func trustCA(ofLoginAt url: ConfiguredURL) {
-        guard rootCAs.isEmpty, let path = SavedLogin.caPath(of: url), FileSystem.exists(path) else { return }
-        rootCAs = path
+        guard rootCAs.isEmpty, pin == nil, let path = SavedLogin.caPath(of: url) else { return }
+        if FileSystem.exists(path) { rootCAs = path }
+    }
+
+    /// The same, but the login's pin comes first.
+    mutating func trust(_ login: SavedLogin) {
+        if rootCAs.isEmpty, pin == nil { pin = login.pin }
+        trustCA(ofLoginAt: login.url)
     }
 }

@@ -3,6 +3,7 @@
 // Uses OpenSSL. Any thread.
 
 internal import CUV
+import PikoCore
 
 /// A private key on the P-256 curve, held as PEM text so that it can be stored.
 public struct CertificateKey: Equatable, Sendable {
@@ -48,6 +49,16 @@ public struct CertificateKey: Equatable, Sendable {
             count = pem.withCString { cuv_create_csr($0, pem.utf8.count, list, buffer.baseAddress) }
         }
         return request.isEmpty ? nil : request
+    }
+
+    /// Returns a self-signed certificate in PEM form; nil if `pem` is not a P-256 key.
+    /// - Parameter host: an IP address, or a host name, whose subdomains are then included.
+    public func makeCertificate(for host: String, subject: String) -> [UInt8]? {
+        let names: String = NumericAddress(host) == nil ? "DNS:\(host),DNS:*.\(host)" : "IP:\(host)"
+        let text = [UInt8](unsafeUninitializedCapacity: Int(CUV_CERTIFICATE_REQUEST_SIZE)) { buffer, count in
+            count = cuv_create_certificate(pem, pem.utf8.count, subject, names, buffer.baseAddress)
+        }
+        return text.isEmpty ? nil : text
     }
 }
 

@@ -66,8 +66,8 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
         /// Timeout, or no route to the address.
         case unreachable
         case notTLS
-        /// The peer's certificate: unknown authority, another name, expired or not valid yet.
-        case authority, otherName, date
+        /// The peer's certificate: unknown authority, another name, not the pinned key, expired or not valid yet.
+        case authority, otherName, otherKey, date
         /// The peer requires a certificate.
         case clientCertificate
         /// The peer has no TLS 1.2, or no secure renegotiation.
@@ -83,6 +83,7 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
         case CUV_CAUSE_NOT_TLS: .notTLS
         case CUV_CAUSE_AUTHORITY: .authority
         case CUV_CAUSE_OTHER_NAME: .otherName
+        case CUV_CAUSE_OTHER_KEY: .otherKey
         case CUV_CAUSE_DATE: .date
         case CUV_CAUSE_CLIENT_CERTIFICATE: .clientCertificate
         case CUV_CAUSE_OLD_TLS: .oldTLS

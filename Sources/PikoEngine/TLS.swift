@@ -84,8 +84,10 @@ public struct RejectedHandshake: Sendable {
 
     init(_ raw: cuv_tls_rejection) {
         func text<Characters>(_ characters: Characters) -> String {
-            let text = withUnsafeBytes(of: characters) { String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self) }
-            return IntermediaryResponse.sanitized(text)
+            IntermediaryResponse.sanitized(verbatim(characters))
+        }
+        func verbatim<Characters>(_ characters: Characters) -> String {
+            withUnsafeBytes(of: characters) { String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self) }
         }
 
         guard raw.chain_length > 0 else {
@@ -98,6 +100,8 @@ public struct RejectedHandshake: Sendable {
         certificate.issuer = text(raw.issuer)
         certificate.names = text(raw.names)
         certificate.expiry = raw.expiry.0 == 0 ? nil : text(raw.expiry)
+        certificate.pin = KeyPins(verbatim(raw.pin))
+        certificate.expectedPins = KeyPins(verbatim(raw.expected_pins))
         certificate.matchesHost = raw.matches_name
         certificate.isSelfSigned = raw.self_signed
         certificate.isLocal = raw.is_local

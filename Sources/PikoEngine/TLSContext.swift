@@ -68,13 +68,15 @@ public final class TLSContext: @unchecked Sendable {
     }
 
     /// Creates a context for a client. `roots` replaces the system's root certificates. `isUnchecked` disables the
-    /// verification of the server's certificate and name.
+    /// verification of the server's certificate and name. With `pins`, the server's key must match, and its certificate
+    /// is verified only if there are `roots`.
     public static func client(
-        certificate: String? = nil, key: String? = nil, roots: String? = nil, isUnchecked: Bool = false
+        certificate: String? = nil, key: String? = nil, roots: String? = nil, isUnchecked: Bool = false,
+        pins: KeyPins? = nil
     ) throws(TLSFault) -> TLSContext {
         var kind = cuv_tls_config()
         kind.unchecked = isUnchecked
-        return try make(certificate, key, roots, nil, kind)
+        return try make(certificate, key, roots, nil, kind, pins: pins)
     }
 
     /// A client context with the system's root certificates and no files, so creating it cannot fail. Created once.
@@ -87,7 +89,8 @@ public final class TLSContext: @unchecked Sendable {
     }()
 
     private static func make(
-        _ certificate: String?, _ key: String?, _ authorities: String?, _ plainAnswer: String?, _ kind: cuv_tls_config
+        _ certificate: String?, _ key: String?, _ authorities: String?, _ plainAnswer: String?, _ kind: cuv_tls_config,
+        pins: KeyPins? = nil
     ) throws(TLSFault) -> TLSContext {
         var fault = cuv_tls_fault()
         let raw = withText(certificate) { certificate in
@@ -97,7 +100,10 @@ public final class TLSContext: @unchecked Sendable {
                         var config = kind
                         (config.certificate, config.key) = (certificate, key)
                         (config.authorities, config.plain_answer) = (authorities, answer)
-                        return cuv_tls_context_new(&config, &fault)
+                        return withText(pins?.description) { pins in
+                            config.pins = pins
+                            return cuv_tls_context_new(&config, &fault)
+                        }
                     }
                 }
             }
@@ -117,6 +123,13 @@ public final class TLSContext: @unchecked Sendable {
     /// It is at least this time. Clients then refuse certificates that expired before, even if the
     /// clock of this machine is late.
     public static func know(time: WallTime) { cuv_tls_know_time(Int64(clamping: time.wholeUnixSeconds)) }
+
+    /// The pin of the certificate's key; nil if there is no certificate.
+    public var pin: KeyPins? {
+        var text: [CChar] = Array(repeating: 0, count: Int(CUV_TLS_PIN_SIZE))
+        guard cuv_tls_context_pin(raw, &text) else { return nil }
+        return KeyPins(String(decoding: text.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self))
+    }
 
     /// Whether the certificate is for this host.
     public func covers(_ host: String) -> Bool { cuv_tls_context_covers(raw, host) }

@@ -36,6 +36,9 @@ public struct TokenContent: Sendable {
         if !auth.audience.isEmpty { claims.append(("aud", .text(auth.audience))) }
         if !auth.issuer.isEmpty { claims.append(("iss", .text(auth.issuer))) }
         if let port { claims.append(("piko_port", .text(port.rawValue))) }
+        if let server = auth.server {
+            claims += [("piko_url", .text(server.url.description)), ("piko_pin", .text(server.pin.description))]
+        }
         var own: [(String, JSONValue)] = []
         // Older nodes ignore a tenant and a scope. With an empty list, the token opens nothing there.
         let endpoints = self.endpoints ?? (tenant == nil && scope == nil ? nil : [])

@@ -41,6 +41,7 @@ struct ConfigEveryKeyTests {
         "NAME": ("*.example.com", ["", "a b", "shop", "a.b:1", "a.*.b", "a.b."]),
         "URL": ("http://h:1", ["", "h:1", "ftp://h", "http://", "http://h:x", "http://h/?q", "http://h/#f"]),
         "PROXY": ("http://h:1", ["", "ftp://h", "http://", "http://h:x", "http://h/path"]),
+        "PIN": ("sha256//" + String(repeating: "A", count: 43) + "=", ["", "sha256//AAAA", "key.pem"]),
         "WHERE": ("cluster", ["", "here"]),
         "PROTOCOL": ("tcp", ["", "sctp"]),
         "HTTP": ("h2c", ["", "h3"]),

@@ -32,6 +32,11 @@ bool cuv_key_sign(
 /// length, or 0 if it does not fit or an argument is invalid. Any thread.
 size_t cuv_create_csr(const char *pem, size_t count, const char *names, uint8_t *out);
 
+/// Writes a self-signed server certificate in PEM form to `out`, which has room for CUV_CERTIFICATE_REQUEST_SIZE bytes.
+/// `names` are its alternative names, such as "IP:192.0.2.1". Returns its length, or 0 if an argument is invalid. Any
+/// thread.
+size_t cuv_create_certificate(const char *pem, size_t count, const char *subject, const char *names, uint8_t *out);
+
 /// The validity period and the identifier of a certificate.
 typedef struct cuv_certificate_info {
     int64_t start, end;   ///< In seconds since 1970.

@@ -51,6 +51,7 @@ typedef enum cuv_cause {
     CUV_CAUSE_NOT_TLS,              ///< the peer does not speak TLS
     CUV_CAUSE_AUTHORITY,            ///< the authority of the peer's certificate is not trusted
     CUV_CAUSE_OTHER_NAME,           ///< the peer's certificate is for another name
+    CUV_CAUSE_OTHER_KEY,            ///< the peer's public key is not the pinned one
     CUV_CAUSE_DATE,                 ///< the peer's certificate has expired or is not valid yet
     CUV_CAUSE_CLIENT_CERTIFICATE,   ///< the peer requires a certificate
     CUV_CAUSE_OLD_TLS,              ///< the peer has no TLS 1.2, or no secure renegotiation

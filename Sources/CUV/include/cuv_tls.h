@@ -10,6 +10,9 @@
 /// loops can share a context. Each stream holds a reference.
 typedef struct cuv_tls_context cuv_tls_context;
 
+/// The size of a pin, including its final NUL: "sha256//" and the SHA-256 of a SubjectPublicKeyInfo in base64.
+enum { CUV_TLS_PIN_SIZE = 53 };
+
 /// The parameters of cuv_tls_context_new. Paths name PEM files; NULL: no file.
 typedef struct cuv_tls_config {
     bool server;               ///< false: client
@@ -19,6 +22,9 @@ typedef struct cuv_tls_config {
     /// the trusted roots, instead of the system's.
     const char *authorities;
     bool unchecked;            ///< client: accept any certificate for any name
+    /// Client: pins, separated by semicolons. The server's public key must have one of them, even with `unchecked`.
+    /// The rest of its certificate is verified only with `authorities`.
+    const char *pins;
     const char *plain_answer;  ///< server: the response to a peer that speaks plain text instead of TLS
     bool is_text;              ///< `certificate` and `key` are PEM text, not paths
     /// Server: the streams ask for their certificates (cuv_tls_ask), so the context can do without one.
@@ -60,7 +66,10 @@ int64_t cuv_tls_context_expiry(const cuv_tls_context *context);
 /// The same for the start of its validity.
 int64_t cuv_tls_context_valid_from(const cuv_tls_context *context);
 
-/// Returns whether our certificate is for this host name. Any thread.
+/// Writes the pin of our certificate. Returns false if the context has none. Any thread.
+bool cuv_tls_context_pin(const cuv_tls_context *context, char out[CUV_TLS_PIN_SIZE]);
+
+/// Returns whether our certificate is for this host name or IP address. Any thread.
 bool cuv_tls_context_covers(const cuv_tls_context *context, const char *name);
 
 /// Tells clients that it is at least this time, in seconds since 1970. They then refuse certificates that ended before,
@@ -119,6 +128,8 @@ typedef struct cuv_tls_rejection {
     char issuer[128];
     char names[128];       ///< DNS names and IP addresses, separated by commas
     char expiry[80];       ///< RFC 3339; empty unless the validity period is the reason
+    char pin[CUV_TLS_PIN_SIZE];
+    char expected_pins[4 * CUV_TLS_PIN_SIZE];  ///< empty, like `pin`, unless the public key is the reason
     int chain_length;      ///< certificates that the server has sent; 0 if none was rejected
     bool matches_name;
     bool self_signed;

@@ -123,6 +123,43 @@ size_t cuv_create_csr(const char *pem, size_t count, const char *names, uint8_t 
     return length > 0 ? (size_t)length : 0;
 }
 
+static bool add_extension(X509 *certificate, int kind, const char *value) {
+    X509_EXTENSION *extension = X509V3_EXT_conf_nid(NULL, NULL, kind, value);
+    bool done = extension && X509_add_ext(certificate, extension, -1) == 1;
+    X509_EXTENSION_free(extension);
+    return done;
+}
+
+// It is no CA, so a machine that trusts it accepts no other names from its key. It starts a day ago, for late clocks.
+static bool describe_server(X509 *certificate, const char *subject, const char *names) {
+    enum { VALID_DAYS = 30 * 365 };
+    X509_NAME *name = X509_get_subject_name(certificate);
+    return X509_set_version(certificate, X509_VERSION_3) == 1 &&
+           ASN1_INTEGER_set(X509_get_serialNumber(certificate), 1) == 1 &&
+           X509_time_adj_ex(X509_getm_notBefore(certificate), -1, 0, NULL) &&
+           X509_time_adj_ex(X509_getm_notAfter(certificate), VALID_DAYS, 0, NULL) &&
+           X509_NAME_add_entry_by_txt(name, "CN", MBSTRING_ASC, (const unsigned char *)subject, -1, -1, 0) == 1 &&
+           X509_set_issuer_name(certificate, name) == 1 && add_extension(certificate, NID_subject_alt_name, names) &&
+           add_extension(certificate, NID_basic_constraints, "critical,CA:FALSE") &&
+           add_extension(certificate, NID_ext_key_usage, "serverAuth");
+}
+
+size_t cuv_create_certificate(const char *pem, size_t count, const char *subject, const char *names, uint8_t *out) {
+    EVP_PKEY *key = read_key(pem, count);
+    X509 *certificate = key ? X509_new() : NULL;
+    BIO *text = BIO_new(BIO_s_mem());
+    bool done = certificate && text && describe_server(certificate, subject, names) &&
+                X509_set_pubkey(certificate, key) == 1 && X509_sign(certificate, key, EVP_sha256()) > 0 &&
+                PEM_write_bio_X509(text, certificate) == 1;
+    int length = done ? BIO_read(text, out, CUV_CERTIFICATE_REQUEST_SIZE) : 0;
+
+    BIO_free(text);
+    X509_free(certificate);
+    EVP_PKEY_free(key);
+    ERR_clear_error();
+    return length > 0 && length < CUV_CERTIFICATE_REQUEST_SIZE ? (size_t)length : 0;
+}
+
 static size_t copy_identifier_bytes(uint8_t *out, const uint8_t *bytes, int count) {
     if (count <= 0 || count > CUV_CERTIFICATE_ID_SIZE) return 0;
     memcpy(out, bytes, (size_t)count);

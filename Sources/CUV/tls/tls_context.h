@@ -36,6 +36,8 @@ struct cuv_tls_context {
     bool server;
     bool unchecked;
     char *plain_answer;
+    char *pins;                      // NULL: the server's key is not pinned
+    bool trusts_pins_alone;
     int64_t expiry;
     int64_t (*now)(void);            // returns the time that tickets are checked against, in seconds since 1970
     pthread_mutex_t lock;            // protects the fields below
@@ -56,6 +58,10 @@ void cuv_tls_context_hold(cuv_tls_context *context);
 struct stack_st_X509 *cuv_tls_read_certificates(struct bio_st *file);
 /// Reads the first private key of a text in PEM form. Returns NULL with OpenSSL's error if there is none.
 struct evp_pkey_st *cuv_tls_read_key(struct bio_st *file, bool *encrypted);
+
+/// Makes a client accept only servers whose key has one of `config->pins`. Returns false when out of memory. Defined in
+/// tls_pin.c.
+bool cuv_tls_require_pins(cuv_tls_context *context, const cuv_tls_config *config);
 
 /// Offers HTTP/1.1 to the server, and HTTP/2 if `http2` is set (ALPN, RFC 7301). Returns false when out of memory.
 bool cuv_tls_offer_protocols(struct ssl_st *ssl, bool http2);

@@ -36,6 +36,7 @@ int cuv_tls_take_error(const SSL *ssl) {
 }
 
 const char *cuv_tls_words(int error, char *out, size_t size) {
+    if (cuv_tls_cause(error) == CUV_CAUSE_OTHER_KEY) return "the peer's public key does not match the pin";
     if (error <= CUV_E_CERTIFICATE) {
         snprintf(out, size, "the peer's certificate: %s", X509_verify_cert_error_string(CUV_E_CERTIFICATE - error));
         return out;
@@ -55,6 +56,7 @@ static cuv_cause cause_of_verdict(int verdict) {
     case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN: return CUV_CAUSE_AUTHORITY;
     case X509_V_ERR_HOSTNAME_MISMATCH:
     case X509_V_ERR_IP_ADDRESS_MISMATCH: return CUV_CAUSE_OTHER_NAME;
+    case X509_V_ERR_APPLICATION_VERIFICATION: return CUV_CAUSE_OTHER_KEY;
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID: return CUV_CAUSE_DATE;
     default: return CUV_CAUSE_OTHER;

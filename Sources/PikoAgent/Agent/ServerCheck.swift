@@ -14,10 +14,12 @@ public final class ServerCheck: Sendable {
     private let done: DispatchSemaphore = DispatchSemaphore(value: 0)
 
     /// Why an agent with these settings could not serve one of the endpoints; nil if nothing shows that.
-    /// - Parameter checksToken: if false, no token is sent, and a 401 shows that the server was reached.
-    public static func obstacle(to endpoints: [String], with connect: AgentConnectConfiguration, checksToken: Bool)
-        throws -> String?
-    {
+    /// - Parameters:
+    ///   - checksToken: if false, no token is sent, and a 401 shows that the server was reached.
+    ///   - needsProof: a busy or failing server is an obstacle, too, because it may not have verified the token.
+    public static func obstacle(
+        to endpoints: [String], with connect: AgentConnectConfiguration, checksToken: Bool, needsProof: Bool = false
+    ) throws -> String? {
         let tls = try TLSStore(log: .quiet).client(connect.tls, "connect.tls", towards: [connect.url])
         let loop = try EventLoop(name: "check")
         try loop.start()
@@ -34,7 +36,9 @@ public final class ServerCheck: Sendable {
             let check = ServerCheck()
             loop.post { [settings] in check.dial(settings, on: loop) }
             check.done.wait()
-            if let failure = check.failure.withLock({ $0 }), isObstacle(failure), checksToken || failure.status != 401 {
+            guard let failure = check.failure.withLock({ $0 }) else { continue }
+            let isBusy: Bool = failure.status.map { $0 == 429 || $0 >= 500 } ?? false
+            if isBusy ? needsProof : isObstacle(failure), checksToken || failure.status != 401 {
                 return "\(endpoint): \(failure.summary)"
             }
         }
@@ -43,7 +47,7 @@ public final class ServerCheck: Sendable {
 
     private static func isObstacle(_ failure: DialFailure) -> Bool {
         guard let refusal = failure.refusal else { return true }
-        return refusal.reason != .tunnelEnded && ![409, 423, 429].contains(refusal.status) && refusal.status < 500
+        return refusal.reason != .tunnelEnded && ![409, 423].contains(refusal.status)
     }
 
     private func dial(_ settings: UpstreamTunnelSettings, on loop: EventLoop) {

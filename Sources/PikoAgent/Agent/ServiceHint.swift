@@ -25,7 +25,7 @@ extension DialFailure {
         case .oldTLS:
             "the service has only TLS 1.0 or 1.1, or lacks secure renegotiation: update it; only if that is "
                 + "impossible, set \(names["tls.insecure_skip_verify"]), which accepts such services"
-        case .refused, .name, .unreachable, .date, .other, nil: connectHint
+        case .refused, .name, .unreachable, .otherKey, .date, .other, nil: connectHint
         }
     }
 

@@ -55,8 +55,7 @@ struct AgentLine {
         defaults.configuration.inspect.enabled = StandardDescriptors.hasTerminal
         var loaded = try Loaded.read(
             arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help)
-        try loaded.applyConnectVariables(for: \.configuration.connect, keys: keys, isInstall: isInstall)
-        loaded.applySavedLoginIfNoToken(for: \.configuration.connect, address: \.agents)
+        try loaded.completeConnection(for: \.configuration.connect, keys: keys, isInstall: isInstall)
         return loaded
     }
 
@@ -80,7 +79,8 @@ struct AgentLine {
         var configuration = configuration
         try? configuration.takeProxy(from: .process)
         let connect = configuration.connect
-        let login = connect.loginFile.isEmpty ? nil : SavedLogin.select(from: SavedLogin.all, for: connect.url)
+        let isSSO: Bool = !connect.loginFile.isEmpty && !UnverifiedToken(of: connect).isJWT
+        let login = isSSO ? SavedLogin.select(from: SavedLogin.ofSSO, for: connect.url) : nil
         let names = login.map { CommandLineLogin.fetchPermittedEndpoints(for: $0, connect: connect) } ?? []
         let pattern = names.first { $0.hasSuffix("*") }
         if pattern == nil, let name = names.first { return name }
@@ -140,6 +140,7 @@ struct AgentLine {
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try new.checkReloadKeepsRestrictions(from: current)
                 try NamedFiles.checkTokens(new, insteadOf: current)
+                try new.connect.checkReloadKeepsServer(of: current.connect)
             }
         ) {
             var loaded = try load()

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT
 // PIKO_CONNECT_URL, PIKO_CONNECT_TOKEN and PIKO_CONNECT_TOKEN_FILE, for containers and other platforms that are
-// configured with environment variables. Main thread.
+// configured with environment variables, and the other defaults of `connect`. Main thread.
 
+import PikoClient
 import PikoConfig
 import PikoCore
 import PikoEngine
@@ -21,11 +22,43 @@ private struct ConnectVariable {
 }
 
 extension Loaded {
-    /// Fills in what the flags and the file leave open. The values join `settings`, so `install` stores them.
+    /// How messages name the URL and the pin that a token has set.
+    static var tokenSource: String { "the token" }
+
+    /// Fills in what the flags and the file leave open: from the variables, then the user's login, then the token.
     /// - Parameter isInstall: the result is for a service, which has no login.
-    mutating func applyConnectVariables(
+    mutating func completeConnection(
         for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
         keys: [ConfigurationKey<Configuration>], isInstall: Bool = false
+    ) throws {
+        try applyConnectVariables(for: part, keys: keys, isInstall: isInstall)
+        applySavedLoginIfNoToken(for: part)
+        let connect = configuration[keyPath: part]
+        if isInstall, !connect.loginFile.isEmpty, UnverifiedToken(of: connect).isJWT {
+            throw CommandExit.failure("--connect.token-file: expected a file; a service cannot use a saved token")
+        }
+        applyServerOfToken(for: part)
+    }
+
+    /// Uses the URL and the pin in the token. They join `settings`, so `install` stores them.
+    private mutating func applyServerOfToken(for part: WritableKeyPath<Configuration, some ServerConnectionSettings>) {
+        let old = configuration[keyPath: part]
+        guard let server = UnverifiedToken(of: old).server else { return }
+        let hasURL: Bool = setsURL(part) || !old.loginFile.isEmpty
+        configuration[keyPath: part].adopt(server, hasURL: hasURL)
+
+        var taken: [FlagSetting] = hasURL ? [] : [FlagSetting("connect.url", server.url.description)]
+        if configuration[keyPath: part].tls.pin != old.tls.pin {
+            taken.append(FlagSetting("connect.tls.pin", server.pin.description))
+        }
+        settings += taken
+        for setting in taken { variables[setting.path] = Self.tokenSource }
+    }
+
+    /// The values join `settings`, too.
+    private mutating func applyConnectVariables(
+        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
+        keys: [ConfigurationKey<Configuration>], isInstall: Bool
     ) throws {
         let connect = configuration[keyPath: part]
         let token: ConnectVariable? =
@@ -60,8 +93,14 @@ extension Loaded {
             let bytes: [UInt8]? = FileSystem.contentsIfReadable(of: token.text)
             if file.expandEnv, let bytes, String(decoding: bytes, as: UTF8.self).trimmed.isEmpty { return }
 
+            // The token may name its server, and a login for another one must not replace it.
+            var withToken = self
+            try withToken.apply(token, keys: keys)
+            withToken.applyServerOfToken(for: part)
             var other = self
-            other.applySavedLoginIfNoToken(for: part, address: \.url)
+            other.settings = withToken.settings
+            other.configuration[keyPath: part].url = withToken.configuration[keyPath: part].url
+            other.applySavedLoginIfNoToken(for: part)
             guard other.configuration[keyPath: part].loginFile.isEmpty else {
                 ignoredToken = "\(token.name) is ignored, because 'piko login' has saved a login for this server"
                 return

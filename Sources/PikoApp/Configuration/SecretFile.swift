@@ -57,6 +57,20 @@ extension ServerConfiguration {
         upstream.auth.hmacSecretKeys = try AgentSigningSecretFile.read(in: folder)
     }
 
+    /// Reads the pin for the tokens of a server with `address`, unless that was done already.
+    mutating func loadPin() throws(ConfigurationError) {
+        guard let address, proxy.auth.server == nil else { return }
+        do throws(TLSFault) {
+            let pin: KeyPins? = try TLSContext.lender(certificate: proxy.tls.cert, key: proxy.tls.key).pin
+            if let pin { setPinnedServer(PinnedServer(url: address, pin: pin)) }
+        } catch {
+            let file: String =
+                error.part == .key
+                ? "key: \(ShownText.secretFile(proxy.tls.key))" : "cert: \(ShownText.value(proxy.tls.cert))"
+            throw ConfigurationError("proxy.tls.\(file): \(error)")
+        }
+    }
+
     /// Loads the signing keys from the agent secret and from `secret_file`, so that a command can sign tokens that the
     /// server accepts.
     mutating func loadSigningKeysFromFiles() throws(ConfigurationError) {

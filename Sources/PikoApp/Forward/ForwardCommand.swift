@@ -30,8 +30,7 @@ struct Forward: Command {
         let keys = ForwardConfiguration.keys
         var loaded = try Loaded.read(
             arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help)
-        try loaded.applyConnectVariables(for: \.connect, keys: keys, isInstall: isInstall)
-        loaded.applySavedLoginIfNoToken(for: \.connect, address: \.url)
+        try loaded.completeConnection(for: \.connect, keys: keys, isInstall: isInstall)
         return loaded
     }
 
@@ -43,6 +42,7 @@ struct Forward: Command {
             checkStart: ForwardProcess.checkProxyPort,
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try NamedFiles.checkTokens(new, insteadOf: current)
+                try new.connect.checkReloadKeepsServer(of: current.connect)
             },
             load: load)
         throw CommandExit.code(ForwardProcess(configuration: configuration).run())

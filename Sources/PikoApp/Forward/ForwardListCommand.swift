@@ -38,16 +38,25 @@ struct ForwardListCommand: KeyedCommand {
             fileKeys: ForwardListConfiguration.fileKeys,
             help: help)
         _ = try loaded.arguments()
-        try loaded.applyConnectVariables(for: \.forward.connect, keys: ForwardListConfiguration.fileKeys)
-        loaded.applySavedLoginIfNoToken(for: \.forward.connect, address: \.url)
+        try loaded.completeConnection(for: \.forward.connect, keys: ForwardListConfiguration.fileKeys)
         try loaded.configuration.forward.check()
         try loaded.configuration.forward.takeProxy(from: .process)
         try loaded.endIfOnlyChecked()
 
-        let connect = loaded.configuration.forward.connect
+        let (node, endpoints, title) = try Self.fetch(loaded.configuration.forward.connect, names: loaded.names)
+        let format = loaded.configuration.output
+        guard format == .table else { throw CommandExit.text(node.printed(as: format)) }
+        let table = endpoints.printed(as: .table)
+        throw CommandExit.text("\(title)\n\n\(table == "none" ? "There is no endpoint that you may use." : table)")
+    }
+
+    /// Returns the server's response, its list of endpoints, and a line with the user's subject and expiry.
+    static func fetch(_ connect: ForwardConnectConfiguration, names: SettingNameFormatter) throws
+        -> (response: YAMLNode, endpoints: YAMLNode, title: String)
+    {
         let json: String
         do throws(HTTPClientError) {
-            json = try EndpointListQuery.fetchJSON(connect, names: loaded.names)
+            json = try EndpointListQuery.fetchJSON(connect, names: names)
         } catch {
             throw CommandExit.failure("\(connect.url): \(error.reason)")
         }
@@ -57,11 +66,8 @@ struct ForwardListCommand: KeyedCommand {
             let node = try? YAMLNode.read(json), let endpoints = node["endpoints"]
         else { throw CommandExit.failure("\(connect.url): expected a list of endpoints from a piko server") }
 
-        let format = loaded.configuration.output
-        guard format == .table else { throw CommandExit.text(node.printed(as: format)) }
-        let table = endpoints.printed(as: .table)
         let title = UntrustedText.escaped(Self.formatIdentityHeading(for: answer, at: connect.url), for: .terminal)
-        throw CommandExit.text("\(title)\n\n\(table == "none" ? "There is no endpoint that you may use." : table)")
+        return (node, endpoints, title)
     }
 
     private static func formatIdentityHeading(for answer: IdentityResponse, at url: ConfiguredURL) -> String {

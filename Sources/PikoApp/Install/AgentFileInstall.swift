@@ -35,6 +35,7 @@ extension AgentInstall {
         let inPlace = InstalledService.agents.first { FileSystem.isSameFile($0.file, loaded.file.path) }
         var service = try inPlace ?? Self.serviceToInstall(for: agent.listeners.map(\.endpointID))
         service.writesFiles = DeviceIdentityFile.TokenKind(file: agent.connect.tokenFile) != .ordinary
+        try service.checkTokenKeepsServer(agent.connect, of: loaded)
 
         try service.install(serving: agent.listeners[0].endpointID, from: inPlace == nil ? .file : .inPlace) { copy in
             let given = loaded.settings + source.settings

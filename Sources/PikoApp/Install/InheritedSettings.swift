@@ -47,11 +47,17 @@ extension InstalledService {
             makeInheritedSetting("connect.proxy_url", given: proxy?.text, stored: connect?["proxy_url"]?.text)
         ]
         if url.scheme == .https {
-            // An unreadable SSL_CERT_FILE is ignored, as in OpenSSL. The installed CA bundle is kept only if the URL is
-            // the same.
-            let bundle = Environment["SSL_CERT_FILE"].flatMap { FileSystem.isReadable($0) ? $0 : nil }
-            let last = connect?["url"]?.text == flagValue("connect.url") ? connect?["tls"]?["root_cas"]?.text : nil
-            settings.append(makeInheritedSetting("connect.tls.root_cas", given: bundle, stored: last, isFile: true))
+            // An unreadable SSL_CERT_FILE is ignored, as in OpenSSL. The installed CA bundle and pin are kept only if
+            // the URL is the same.
+            let last = connect?["url"]?.text == flagValue("connect.url") ? connect?["tls"] : nil
+            let pin: String? = flagValue("connect.tls.root_cas") == nil ? last?["pin"]?.text : nil
+            settings.append(makeInheritedSetting("connect.tls.pin", given: nil, stored: pin))
+
+            // The variable replaces the system's CAs, which a pinned connection does not use.
+            let isPinned: Bool = (flagValue("connect.tls.pin") ?? pin) != nil
+            let bundle = Environment["SSL_CERT_FILE"].flatMap { FileSystem.isReadable($0) && !isPinned ? $0 : nil }
+            let stored: String? = last?["root_cas"]?.text
+            settings.append(makeInheritedSetting("connect.tls.root_cas", given: bundle, stored: stored, isFile: true))
         }
         return settings.compactMap { $0 }
     }

@@ -51,6 +51,7 @@ struct AgentInstall: KeyedCommand {
         if let owner, !service.hasListener(for: listener.endpointID) {
             throw CommandExit.failure("\(owner.file) has the listener \(listener.endpointID) already; change it there")
         }
+        try service.checkTokenKeepsServer(agent.connect, of: loaded)
         let inherited = service.inheritedSettings(beside: settings, of: agent, origin: .flags)
         settings += inherited
         try service.install(serving: listener.endpointID) { copy in
@@ -113,6 +114,7 @@ struct ForwardInstall: KeyedCommand {
         var settings = try loaded.installable()
         let (port, connect) = (loaded.configuration.ports[0], loaded.configuration.connect)
         let service = InstalledService(role: "forward", name: port.endpointID)
+        try service.checkTokenKeepsServer(connect, of: loaded)
         settings += service.inheritedSettings(beside: settings, url: connect.url, proxy: connect.proxyURL)
         try service.install { copy in
             let own = YAMLNode.mapping(settings.filter { $0.path == "to" })

@@ -18,6 +18,7 @@ extension InstalledService {
         for setting in inherited {
             if setting.path == "connect.proxy_url" { connect.proxyURL = OutboundProxy(setting.texts.last ?? "") }
             if setting.path == "connect.tls.root_cas" { connect.tls.rootCAs = setting.texts.last ?? "" }
+            if setting.path == "connect.tls.pin" { connect.tls.pin = KeyPins(setting.texts.last ?? "") }
         }
         guard exists, origin == .inPlace || mayChange(to: connect) else { return }
 
@@ -40,6 +41,28 @@ extension InstalledService {
             "nothing was changed, because the new settings get no tunnel from \(connect.url): "
                 + "\(UntrustedText.escaped(obstacle, for: .terminal)). "
                 + "To install them anyway, first run 'systemctl stop \(unit)', but not through its own tunnel")
+    }
+
+    /// Throws if a token alone would move the service to another URL, or make it trust another key.
+    func checkTokenKeepsServer<Configuration>(_ new: some ServerConnectionSettings, of loaded: Loaded<Configuration>)
+        throws
+    {
+        func isOfToken(_ path: String) -> Bool { loaded.variables[path] == Loaded<Configuration>.tokenSource }
+        func text(_ path: String) -> String { stored?.value(at: path)?.text ?? "" }
+        guard exists, !FileSystem.isSameFile(file, loaded.file.path) else { return }
+
+        if ConfiguredURL(server: text("connect.url"), usualPort: 0)?.isSame(as: new.url) == true {
+            // An installed CA bundle stays in use.
+            guard isOfToken("connect.tls.pin"), let pin = new.tls.pin, text("connect.tls.root_cas").isEmpty,
+                KeyPins(text("connect.tls.pin"))?.includes(pin) != true
+            else { return }
+        } else if !isOfToken("connect.url") {
+            return
+        }
+        let pin: String = new.tls.pin.map { " --connect.tls.pin '\($0)'" } ?? ""
+        throw CommandExit.failure(
+            "nothing was changed, because the token is for another server or key than \(file). To move the service, "
+                + "add --connect.url \(UntrustedText.escaped(new.url.description, for: .command))\(pin)")
     }
 
     /// Files in /etc are not copied, so they keep their permissions.
@@ -68,6 +91,7 @@ extension InstalledService {
         return (ConfiguredURL(text("url")) ?? AgentConnectConfiguration().url) != new.url
             || text("token") != new.token || text("tenant_id") != new.tenantID
             || OutboundProxy(text("proxy_url"))?.text != new.proxyURL?.text
+            || KeyPins(text("tls.pin")) != new.tls.pin
             || text("tls.server_name") != new.tls.serverName || mayDiffer("token_file", new.tokenFile)
             || mayDiffer("tls.root_cas", new.tls.rootCAs) || mayDiffer("tls.cert", new.tls.cert)
             || !text("tls.insecure_skip_verify").isEmpty && !new.tls.insecureSkipVerify || old?["headers"] != nil

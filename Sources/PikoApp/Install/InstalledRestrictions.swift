@@ -62,7 +62,8 @@ extension InstalledService {
 
     /// Throws if a new file and its overrides lack the installed proxy or CA bundle.
     func checkConnectionSettingsAreKept(in settings: [FlagSetting]) throws {
-        for path in ["connect.proxy_url", "connect.tls.root_cas"] where !settings.contains(where: { $0.path == path }) {
+        let paths: [String] = ["connect.proxy_url", "connect.tls.root_cas", "connect.tls.pin"]
+        for path in paths where !settings.contains(where: { $0.path == path }) {
             guard let text = stored?.value(at: path)?.text, !text.isEmpty else { continue }
             throw CommandExit.failure("\(path): expected a value, as in the installed service; \(adviceToLift)")
         }

@@ -18,12 +18,21 @@ struct ServerInitCommand: KeyedCommand {
                 Writes server.yaml with your flags, and a secret that makes all ports require tokens. It
                 overwrites nothing, and uses a secret that is already there. FOLDER is /etc/piko for root, and
                 ~/.config/piko for other users.
+
+                With --address, it also writes tls.key, unless that exists, and a self-signed tls.crt for that
+                key and address. Tokens then have all that an agent or a forward needs to reach the server.
                 """,
-            examples: [.init("a server with automatic HTTPS", "server init --domain piko.example.com")],
-            usual: ["domain", "cluster.join"])
+            examples: [
+                .init("a server without a domain", "server init --address 203.0.113.7"),
+                .init("a server with automatic HTTPS", "server init --domain piko.example.com"),
+            ],
+            usual: ["address", "domain", "cluster.join"])
 
         var loaded = try ServerRun.read(arguments, ServerConfiguration.keys, help)
         if loaded.rest.count > 1 { throw CommandExit.unexpected(loaded.rest[1]) }
+        if let word = loaded.rest.first, NumericAddress(word) != nil {
+            throw CommandExit.failure("FOLDER: got an IP address; did you mean --address \(word)?")
+        }
         guard loaded.file.path.isEmpty else { throw CommandExit.failure("--config.path: expected FOLDER instead") }
         let usual = XDGUserFolder.isRoot ? LocalServerLocator.systemFolder : XDGUserFolder.configuration.path
         guard let folder = loaded.rest.first ?? usual, !folder.isEmpty else {
@@ -33,6 +42,7 @@ struct ServerInitCommand: KeyedCommand {
         let setup = ServerInitWriter(folder: folder, defaultFolder: usual, loaded: loaded)
         let secret = GossipSecret(bytes: RandomText.bytes(GossipSecret.size)).text
         loaded.configuration.secretFile = setup.secretFile
+        if let key = setup.key { (loaded.configuration.proxy.tls.cert, loaded.configuration.proxy.tls.key) = key.paths }
         try ServerRun.complete(&loaded) {
             try InstalledService.exists($0) ? SecretFile.read($0) : SecretFileContents(secret)
         }
@@ -40,7 +50,8 @@ struct ServerInitCommand: KeyedCommand {
 
         do {
             let written = try setup.writeFiles(secret: secret)
-            let lines = written + [""] + setup.nextSteps
+            try loaded.configuration.loadPin()
+            let lines = written + [""] + setup.nextSteps(for: loaded.configuration)
             throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
         } catch let error as DurableFile.Failure {
             throw CommandExit.failure("cannot write \(error)")
@@ -51,6 +62,8 @@ struct ServerInitCommand: KeyedCommand {
 /// Writes the configuration file and the secret of a new server.
 private struct ServerInitWriter {
     let secretFile: String
+    /// nil without `address`, and if the flags name a certificate.
+    let key: SelfSignedKey?
     private let folder: String
     /// Whether other commands find the folder without a flag.
     private let isDefaultFolder: Bool
@@ -62,8 +75,11 @@ private struct ServerInitWriter {
         isDefaultFolder = self.folder == usualFolder
         server = loaded.configuration
         secretFile = server.secretFile.isEmpty ? "\(self.folder)/secret" : Self.absolutePath(server.secretFile)
-        flags = loaded.settings.filter { $0.path != "secret_file" && $0.path != "state_dir" }
-            .map { $0.isFile ? $0.with($0.texts.map(Self.absolutePath)) : $0 }
+        let hasOwnKey: Bool = server.proxy.tls.isEnabled || !server.proxy.tls.key.isEmpty
+        key = hasOwnKey ? nil : server.address.map { SelfSignedKey(host: $0.host, folder: Self.absolutePath(folder)) }
+        flags =
+            loaded.settings.filter { $0.path != "secret_file" && $0.path != "state_dir" }
+            .map { $0.isFile ? $0.with($0.texts.map(Self.absolutePath)) : $0 } + (key?.settings ?? [])
     }
 
     /// Makes a path absolute, because the server may start in another directory.
@@ -88,6 +104,10 @@ private struct ServerInitWriter {
             }
             if isService, XDGUserFolder.isRoot { try InstalledService.addUser() }
 
+            // Other users cannot see the files, but this folder shows them that a server is set up.
+            if isService, server.stateDir.isEmpty { _ = XDGUserFolder.create(LocalServerLocator.systemStateFolder) }
+
+            let keyLines: [String] = try key?.writeFiles() ?? []
             let hasSecret = InstalledService.exists(secretFile)
             if !hasSecret { try DurableFile.write(Array("\(secret)\n".utf8), to: secretFile) }
             try DurableFile.write(Array(configurationText.utf8), to: file)
@@ -95,11 +115,11 @@ private struct ServerInitWriter {
             // Restrict the owner and mode of the files. That includes a secret that the user has copied into the
             // folder, because it may have any permissions. An existing secret that `secret_file` names is left
             // unchanged.
-            var paths = [file]
+            var paths = [file] + (key.map { [$0.paths.certificate, $0.paths.key] } ?? [])
             if !hasSecret || server.secretFile.isEmpty { paths.append(secretFile) }
             if isNewFolder || isSystemFolder { paths.append(folder) }
             let failed = paths.filter { !InstalledService.restrict($0, isFolder: $0 == folder) }
-            return ["wrote \(file)", "\(hasSecret ? "kept" : "wrote") \(secretFile)"]
+            return ["wrote \(file)", "\(hasSecret ? "kept" : "wrote") \(secretFile)"] + keyLines
                 + failed.map { "cannot set the owner and mode of \($0): only the server should be able to read it" }
         }
     }
@@ -125,7 +145,7 @@ private struct ServerInitWriter {
             """
     }
 
-    var nextSteps: [String] {
+    func nextSteps(for server: ServerConfiguration) -> [String] {
         let piko = isSystemFolder ? "sudo piko" : "piko"
         let flag = " --config.path \(UntrustedText.escaped(file, for: .command))"
         let source = isDefaultFolder ? "" : flag
@@ -136,6 +156,7 @@ private struct ServerInitWriter {
             lines.append("overwrite the secret with that of the first. cp keeps the owner and mode:")
             lines.append(
                 "  \(isSystemFolder ? "sudo " : "")cp COPY \(UntrustedText.escaped(secretFile, for: .command))")
+            if let key { lines.append("Overwrite \(key.paths.key) and \(key.paths.certificate) in the same way.") }
             lines.append(
                 "Keep the ports \(server.admin.bindAddr.port) (admin) and \(server.cluster.gossipAddress.port) "
                     + "(gossip, TCP and UDP) private: open them only between the nodes.")
@@ -149,14 +170,33 @@ private struct ServerInitWriter {
                     : "Point \(names) to your load balancer, and its backend to port \(port).")
         }
 
+        if let address = server.address {
+            lines.append("Open TCP port \(address.port) in firewalls. Back up \(folder): a new key needs new tokens.")
+        }
+
+        let expiry: String = server.address == nil ? "" : " --expiry 1y"
         return lines + [
             "Start the server:",
             isService ? "  sudo systemctl enable --now piko-server" : "  \(piko) server\(flag)",
             "Create tokens for an agent and for a client:",
-            "  \(piko) token agent my-db\(source) > my-db.token",
+            "  \(piko) token agent my-db --name my-db\(expiry)\(source) > my-db.token",
             "  \(piko) token client my-db --name ann\(source) > ann.token",
             "Check the server:",
             "  \(piko) server status\(source)",
+        ] + (server.proxy.auth.server.map { Self.steps(toReach: $0, certificate: server.proxy.tls.cert) } ?? [])
+    }
+
+    private static func steps(toReach server: PinnedServer, certificate: String) -> [String] {
+        [
+            "Copy my-db.token to the machine of the service, and run there:",
+            "  sudo piko agent install tcp my-db 5432 --connect.token-file my-db.token",
+            "Copy ann.token to the machine of the client, and run there:",
+            "  piko login --connect.token-file ann.token && piko forward my-db -- psql",
+            "If the agent is for http instead of tcp (-k skips only the CA, and the pin is verified):",
+            "  curl -k --pinnedpubkey '\(server.pin)' -H \"Authorization: Bearer $(cat ann.token)\" "
+                + "-H 'x-piko-endpoint: my-db' '\(server.url)/'",
+            "Agents and forwards before version 0.7.0 also need a copy of \(certificate), and these flags:",
+            "  --connect.url '\(server.url)' --connect.tls.root-cas \(certificate.split(separator: "/").last ?? "")",
         ]
     }
 }

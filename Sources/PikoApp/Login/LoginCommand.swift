@@ -10,7 +10,7 @@ import PikoRuntime
 
 struct LoginCommand: KeyedCommand {
     static let configuration = CommandConfiguration(
-        commandName: "login", abstract: "Log in to a server with single sign-on (SSO).")
+        commandName: "login", abstract: "Log in to a server with single sign-on (SSO), or save a token.")
 
     private static let help = CommandHelp(
         usage: "login [URL] [flags]",
@@ -19,9 +19,13 @@ struct LoginCommand: KeyedCommand {
             server as you, without --connect.url and without a token. URL is the server's address, such
             as https://piko.example.com. Default: the server of your last login. If you pass
             --connect.tls.root-cas, later commands use that CA bundle too.
+
+            With --connect.token-file, tries that token and saves it instead: a client's token for
+            'piko forward', an agent's for 'piko agent'. URL is needed unless the token has it.
             """,
         examples: [
             .init("your account", "login https://piko.example.com"),
+            .init("or a token", "login --connect.token-file ann.token"),
             .init("then open a database", "forward my-db -- psql"),
         ])
 
@@ -34,45 +38,68 @@ struct LoginCommand: KeyedCommand {
 
     func run(_ arguments: [String]) throws {
         var configuration = ForwardConfiguration()
-        let rest = try Self.parseConnectionFlags(arguments, into: &configuration, help: Self.help)
+        let tokenKey = ForwardConfiguration.keys.filter { $0.path == "connect.token_file" }
+            .map { $0.with(.works, "File with a token to save, instead of using SSO.") }
+        let rest = try Self.parseConnectionFlags(arguments, into: &configuration, help: Self.help, adding: tokenKey)
         if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.value(rest[1]))") }
-        guard let url = try rest.first.map(Self.parseServerURL) ?? SavedLogin.all.first?.url else {
+        if !configuration.connect.tokenFile.isEmpty {
+            throw CommandExit.text(try TokenLogin.run(configuration, url: rest.first.map(Self.parseServerURL)))
+        }
+        guard let url = try rest.first.map(Self.parseServerURL) ?? SavedLogin.ofSSO.first?.url else {
             throw CommandExit.failure("missing argument: URL; usage: piko \(Self.help.usage)")
         }
 
         configuration.connect.url = url
         let givenCA = configuration.connect.tls.rootCAs
+        if let last = SavedLogin.all.first(where: { $0.url == url }) { configuration.connect.tls.trust(last) }
         configuration.connect.tls.trustCA(ofLoginAt: url)
         try configuration.check()
         try configuration.takeProxy(from: .process)
-        guard let path = SavedLogin.path, let folder = XDGUserFolder.configuration.path, XDGUserFolder.create(folder)
-        else {
-            throw CommandExit.failure("no folder for the login: set HOME or XDG_CONFIG_HOME")
-        }
+        let path: String = try Self.prepareFile()
 
         do {
             let login = try CommandLineLogin(at: configuration.connect)
             let result = try Self.runBrowserFlow(of: login)
-            if !givenCA.isEmpty, let copy = SavedLogin.caPath(of: result.kept.url) {
-                try CommandLineLogin.save(try InputFile.read(givenCA), to: copy)
-            }
-            try CommandLineLogin.save(result.kept.upserted(to: SavedLogin.all), to: path)
+            try Self.save(result.kept, pin: configuration.connect.tls.pin, bundle: givenCA, to: path)
             let hours = (result.end.unixSeconds - WallTime.now.unixSeconds) / 3600
             throw CommandExit.text("Logged in as \(result.account) for the next \(Int(hours.rounded())) hours.")
         } catch let error as HTTPClientError {
             let kept = configuration.connect.tls.rootCAs
             let other = kept == givenCA ? "" : ", or delete the remembered one, \(kept)"
             let hint = error.isUntrusted ? "; set --connect.tls.root-cas to the CA of the server\(other)" : ""
-            throw CommandExit.failure("\(url): \(error.reason)\(hint)")
+            // Such a server is unlikely to have SSO.
+            let token: String = NumericAddress(url.host) == nil ? "" : "; to save a token, set --connect.token-file"
+            throw CommandExit.failure("\(url): \(error.reason)\(hint)\(error.isUntrusted ? token : "")")
         }
+    }
+
+    /// Creates the folder of the logins, and returns the path of their file.
+    static func prepareFile() throws -> String {
+        guard let path = SavedLogin.path, let folder = XDGUserFolder.configuration.path, XDGUserFolder.create(folder)
+        else {
+            throw CommandExit.failure("no folder for the login: set HOME or XDG_CONFIG_HOME")
+        }
+        return path
+    }
+
+    /// - Parameter bundle: the CA bundle that the user has given; empty if there is none.
+    static func save(_ login: SavedLogin, pin: KeyPins?, bundle: String, to path: String) throws {
+        if !bundle.isEmpty, let copy = SavedLogin.caPath(of: login.url) {
+            try CommandLineLogin.save(try InputFile.read(bundle), to: copy)
+        }
+        var login: SavedLogin = login
+        login.pin = pin
+        try CommandLineLogin.save(login.upserted(to: SavedLogin.all), to: path)
     }
 
     /// Returns the arguments that are not flags.
     static func parseConnectionFlags(
-        _ arguments: [String], into configuration: inout ForwardConfiguration, help: CommandHelp
+        _ arguments: [String], into configuration: inout ForwardConfiguration, help: CommandHelp,
+        adding others: [ConfigurationKey<ForwardConfiguration>] = []
     ) throws
         -> [String]
     {
+        let keys = others + keys
         let reader = FlagReader(keys)
         let given = try reader.split(arguments)
         if given.wantsHelp { throw help.page(keys, defaults: configuration) }
@@ -82,6 +109,11 @@ struct LoginCommand: KeyedCommand {
     }
 
     private static func parseServerURL(_ text: String) throws -> ConfiguredURL {
+        // A file name would pass as a host name.
+        if text.hasSuffix(".token") {
+            let shown: String = ShownText.value(text)
+            throw CommandExit.failure("URL: got a file name; did you mean --connect.token-file \(shown)?")
+        }
         // A host name without a scheme gets https, because browsers store the login cookie over plain HTTP only for
         // localhost.
         let url = ConfiguredURL(server: text, usualPort: 8000)
@@ -113,7 +145,7 @@ struct LogoutCommand: KeyedCommand {
     func run(_ arguments: [String]) throws {
         let help = CommandHelp(
             usage: "logout [flags]",
-            about: "Logs you out of all servers, also on other machines and in browsers.")
+            about: "Logs you out of all servers, also on other machines and in browsers. Deletes saved tokens.")
 
         var configuration = ForwardConfiguration()
         let rest = try LoginCommand.parseConnectionFlags(arguments, into: &configuration, help: help)
@@ -126,12 +158,12 @@ struct LogoutCommand: KeyedCommand {
         }
 
         var failures: [String] = []
-        for login in all {
+        for login in all where login.port == nil {
             var configuration = configuration
             configuration.connect.url = login.url
             // The headers are the secrets of one ingress, so only the server of the last login gets them.
             if login != all[0] { configuration.connect.headers = ConnectHeaders() }
-            configuration.connect.tls.trustCA(ofLoginAt: login.url)
+            configuration.connect.tls.trust(login)
             try configuration.check()
             try configuration.takeProxy(from: .process)
             do {
@@ -144,6 +176,7 @@ struct LogoutCommand: KeyedCommand {
         if !failures.isEmpty {
             throw CommandExit.failure("deleted the local login, but \(failures.joined(separator: "; "))")
         }
-        throw CommandExit.text("You have logged out.")
+        let note: String = all.contains { $0.port != nil } ? " Tokens stay valid until they expire or are revoked." : ""
+        throw CommandExit.text("You have logged out.\(note)")
     }
 }

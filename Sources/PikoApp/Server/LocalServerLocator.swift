@@ -46,10 +46,18 @@ struct LocalServerLocator {
                 loaded.configuration.stateDir = Self.systemStateFolder
             }
             try loaded.configuration.loadSigningKeysFromFiles()
+            // Revocations must work without the pin. `piko token` tries again, and reports the error.
+            try? loaded.configuration.loadPin()
             return loaded.configuration
         } catch let error as ConfigurationError where InputFile.wasPermissionDenied {
             throw ConfigurationError("\(error.message); use sudo")
         }
+    }
+
+    /// The file of `piko server init`; nil if nothing shows that there is one.
+    static var initializedFile: String? {
+        // Only root sees the files in the system folder, which the packages create. The state folder is visible.
+        defaultFile.flatMap { FileSystem.exists($0) || FileSystem.exists(systemStateFolder) ? $0 : nil }
     }
 
     private static var defaultFile: String? {

@@ -60,12 +60,19 @@ struct ServerRun: KeyedCommand {
                 try NamedFiles.checkKeySets(new, replacing: current)
             }
         ) {
-            let loaded = try Self.load(arguments, keys, help) { path in
+            var loaded = try Self.load(arguments, keys, help) { path in
                 let lines = try SecretFile.read(path, previousSecrets: secrets)
                 secrets = lines
                 return lines
             }
             isOnlyChecked = loaded.file.check
+            // The file is not loaded, because that would close servers that run without it.
+            if loaded.file.path.isEmpty, let file = LocalServerLocator.initializedFile {
+                let command: String = "piko server --config.path \(UntrustedText.escaped(file, for: .command))"
+                let text: String = "the secret and access rules of \(file) do not apply; to use them, run: \(command)"
+                loaded.warnings.append(ConfigurationWarning(.unusedFile, text))
+                loaded.configuration.unusedFile = file
+            }
             return loaded
         }
         ParentWatch.start()
@@ -82,10 +89,11 @@ struct ServerRun: KeyedCommand {
         _ = try loaded.arguments()
         try loaded.refuseEmptiedFile()
         try complete(&loaded, secrets: secrets)
+        try loaded.configuration.loadPin()
         return loaded
     }
 
-    /// Reads the flags and the file, on top of the defaults that follow from `domain`.
+    /// Reads the flags and the file, on top of the defaults that follow from `domain` and `address`.
     static func read(
         _ arguments: [String], _ keys: [ConfigurationKey<ServerConfiguration>], _ help: CommandHelp
     ) throws -> Loaded<ServerConfiguration> {

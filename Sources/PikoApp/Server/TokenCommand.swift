@@ -133,6 +133,7 @@ struct Token: KeyedCommand {
             }
             configuration.hmacSecretKey = try AgentSigningSecretFile.read(in: configuration.stateDir)[0]
         }
+        try configuration.server.loadPin()
         let secret = ConfigurationVariables.environmentValue(of: TokenConfiguration.variable)
         let auth = try configuration.auth(environment: secret)
         try loaded.endIfMistaken()

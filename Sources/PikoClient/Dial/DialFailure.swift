@@ -90,11 +90,16 @@ public struct DialFailure: Error, Equatable, Sendable, CustomStringConvertible {
         status == 410 || [.invalid, .expired, .removedTenant].contains(refusal?.reason.tokenFault)
     }
 
+    private var keyMismatch: String? {
+        guard let pin = facts.certificate?.pin, let expected = facts.certificate?.expectedPins else { return nil }
+        return "the server's public key does not match the pin: expected \(expected), got \(pin)"
+    }
+
     /// The reason alone, for the `error` field of a log line.
     public var description: String {
         switch reason {
         case _ where wasNodeSearching: "timed out: the server responds, but no agent has connected to the service"
-        case .transport(let error): error.description
+        case .transport(let error): keyMismatch ?? error.description
         case .proxy(let address, let failure): "proxy \(address): \(failure.text)"
         case .refused(let refusal): refusal.description
         case .malformed(let what): "unexpected answer: \(what)"

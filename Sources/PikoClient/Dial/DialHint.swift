@@ -39,7 +39,7 @@ extension DialFailure {
     ///   - port: the port that the URL should lead to.
     ///   - names: how the user names the settings.
     ///   - endpoint: the one that was requested.
-    ///   - token: the one that was sent. It is evaluated only after a 401.
+    ///   - token: the one that was sent. It is evaluated only after a 401, or for an unknown CA.
     package func hint(
         _ url: ConfiguredURL, _ port: ServerPort, _ names: SettingNameFormatter, endpoint: String = "",
         token: @autoclosure () -> UnverifiedToken = UnverifiedToken("")
@@ -55,6 +55,11 @@ extension DialFailure {
         }
 
         let fault: TokenFault? = refusal?.reason.tokenFault
+        let mayBeOtherServer: Bool = fault == .invalid || transportError?.cause == .authority
+        if mayBeOtherServer, let own = token().server, !own.url.isSame(as: url) {
+            return "the token is for the server at \(own.url): leave \(names["connect.url"]) out to connect there"
+        }
+
         let text: String? =
             if let fault { hint.text(fault, token: token(), endpoint: endpoint) } else { hint.text(self) }
         guard fault != nil || refusal?.reason == .loginRequired, let ignored = names.ignoredToken else { return text }
@@ -128,6 +133,9 @@ private struct DialHint {
         // With http://, the sender of that response would get the token.
         case .notTLS: preferringDomain("check whether a firewall has sent this response, or the port lacks TLS")
         case .authority: facts.untrustedHint(peer: "server", setting: names["connect.tls.root_cas"])
+        case .otherKey:
+            "no token was sent: another server has this address, a firewall inspects TLS, or the server has "
+                + "a new key, which needs a new token"
         case .clientCertificate: "set \(names["connect.tls.cert"]) and \(names["connect.tls.key"])"
         case .other where facts.step == .tls && (error == .handshakeEnded || !error.isTLS):
             "TCP connected, but the connection was closed in the TLS handshake"
@@ -234,7 +242,7 @@ private struct DialHint {
             "the proxy speaks plain HTTP, or a firewall has responded: check the port and scheme in \(settings)"
         case .authority:
             "the proxy's certificate is from an unknown CA: add that CA to the system's bundle, or to SSL_CERT_FILE"
-        case .unreachable, .otherName, .date, .clientCertificate, .oldTLS, .other: nil
+        case .unreachable, .otherName, .otherKey, .date, .clientCertificate, .oldTLS, .other: nil
         }
     }
 }

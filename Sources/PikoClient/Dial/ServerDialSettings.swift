@@ -17,6 +17,9 @@ public struct ServerDialSettings: Sendable {
     public var tokenFileKey = TokenFile.key
     /// A file with the login of a person (SavedLogin), used instead of a token. Empty for no file.
     private var loginFile = ""
+    private var loginPort: ServerPortKind = .proxy
+    /// As in `ServerConnectionSettings`.
+    private var tokenPins: KeyPins?
     private var headers = ConnectHeaders()
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
@@ -29,6 +32,8 @@ public struct ServerDialSettings: Sendable {
         token = connect.token
         tokenFile = connect.tokenFile
         loginFile = connect.loginFile
+        loginPort = type(of: connect).port
+        tokenPins = connect.tokenPins
         headers = connect.headers
         proxy = connect.proxyURL
     }
@@ -36,9 +41,12 @@ public struct ServerDialSettings: Sendable {
     /// Reads the token or the login; empty if there is neither.
     /// - Throws: `DialFailure.token`.
     public func loadCredential() throws(DialFailure) -> String {
-        loginFile.isEmpty
+        let credential: String =
+            loginFile.isEmpty
             ? try TokenFile.read(tokenFile, otherwise: token, key: tokenFileKey)
-            : try TokenFile.login(in: loginFile, for: url)
+            : try TokenFile.login(in: loginFile, for: url, port: loginPort)
+        try TokenFile.check(credential, names: tokenPins)
+        return credential
     }
 
     /// Builds the request for a WebSocket.

@@ -47,11 +47,20 @@ public enum TokenFile {
 }
 
 extension TokenFile {
+    /// Throws if a token names a server with another key than `pins`, which are `ServerConnectionSettings.tokenPins`.
+    package static func check(_ token: String, names pins: KeyPins?) throws(DialFailure) {
+        guard let pins, let server = UnverifiedToken(token).server, !pins.includes(server.pin) else { return }
+        throw .token(
+            "the new token was not sent, because it is for another server: expected the pin \(pins), got "
+                + "\(server.pin) at \(server.url)")
+    }
+
     /// Returns the login in a file of `piko login`, for the server at `url`. Other servers do not get it.
     /// - Throws: `DialFailure.token`.
-    static func login(in path: String, for url: ConfiguredURL) throws(DialFailure) -> String {
+    static func login(in path: String, for url: ConfiguredURL, port: ServerPortKind) throws(DialFailure) -> String {
         let text = FileSystem.contentsIfReadable(of: path).map { String(decoding: $0, as: UTF8.self) }
-        guard let kept = SavedLogin.select(from: SavedLogin.parseFile(text ?? ""), for: url) else {
+        let all: [SavedLogin] = SavedLogin.parseFile(text ?? "").filter { $0.serves(port) }
+        guard let kept = SavedLogin.select(from: all, for: url) else {
             throw .token("not logged in at \(url.hostPort): run 'piko login'")
         }
         return kept.login

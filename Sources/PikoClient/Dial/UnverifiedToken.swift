@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
-// What the holder of a JSON Web Token (JWT) can read in it without a key. It explains a refusal and suggests endpoint
-// names; it never decides about access. Pure; safe on arbitrary text, and no message contains the token.
+// What the holder of a JSON Web Token (JWT) can read in it without a key. It explains a refusal, suggests endpoint
+// names and may name its server; it never decides about access. Pure; safe on arbitrary text, and no message contains
+// the token.
 
 import PikoCore
 
@@ -48,12 +49,22 @@ package struct UnverifiedToken {
         UntrustedText.escaped(String(String.UnicodeScalarView(claim.unicodeScalars.prefix(100))), for: .terminal)
     }
 
+    // MARK: The server
+
+    /// nil unless the token has both an https URL and a pin.
+    package var server: PinnedServer? {
+        guard let url = claims?["piko_url"]?.string.flatMap({ ConfiguredURL($0) }), url.scheme == .https,
+            let pin = claims?["piko_pin"]?.string.flatMap({ KeyPins($0) })
+        else { return nil }
+        return PinnedServer(url: url, pin: pin)
+    }
+
     // MARK: Endpoints
 
     private var tenant: String? { pikoClaim("tenant")?.string }
 
     /// Whether a device exchanges this token for its own.
-    private var isEnrolmentKey: Bool { pikoClaim("device") != nil || pikoClaim("tenant_device") != nil }
+    package var isEnrolmentKey: Bool { pikoClaim("device") != nil || pikoClaim("tenant_device") != nil }
 
     /// The names and `*` patterns that the token permits; nil if it restricts none, or does not show them.
     package var endpoints: [String]? {
@@ -97,8 +108,9 @@ package struct UnverifiedToken {
 
     // MARK: Validity
 
-    var isJWT: Bool { header != nil && claims != nil }
+    package var isJWT: Bool { header != nil && claims != nil }
 
+    package var subject: String? { claims?["sub"]?.string.map(Self.sanitized) }
     package var expiry: WallTime? { time("exp") }
     package var issuedAt: WallTime? { time("iat") }
 
@@ -110,7 +122,7 @@ package struct UnverifiedToken {
     }
 
     /// The port that the token was made for; nil if it does not show that.
-    private var intendedPort: ServerPort? {
+    package var intendedPort: ServerPort? {
         if pikoClaim("scope") != nil { return .admin }
         switch claims?["piko_port"]?.string.flatMap(ServerPortKind.init(rawValue:)) {
         case .upstream?: return .upstream

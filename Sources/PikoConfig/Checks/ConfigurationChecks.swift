@@ -14,6 +14,7 @@ extension ServerConfiguration {
         try proxy.tls.check("proxy.tls")
         try upstream.tls.check("upstream.tls")
         try admin.tls.check("admin.tls")
+        try checkAddress()
         try checkHosts()
         try acme.validate()
         try login.validate(publicURL: proxy.publicURL)
@@ -29,6 +30,18 @@ extension ServerConfiguration {
         }
         for (index, port) in ports.enumerated() { try port.validate(at: "ports[\(index)]", proxy: proxy) }
         try checkForAddressCollisions()
+    }
+
+    private func checkAddress() throws(ConfigurationError) {
+        guard let address else { return }
+        guard proxy.tls.isEnabled, upstream.auth.isEnabled || !upstream.tenants.isEmpty else {
+            throw ConfigurationError(
+                "address: expected proxy.tls and secret_file, too; 'piko server init --address' creates them")
+        }
+        // Its clients would get a certificate from the CA, whose key does not match their pin.
+        if ordersCertificates, proxy.domains.contains(where: { ".\(address.host)".hasSuffix(".\($0)") }) {
+            throw .expected("an IP address, or a host name outside of domain", at: "address", got: address.authority)
+        }
     }
 
     private func checkHosts() throws(ConfigurationError) {
@@ -164,6 +177,14 @@ private func checkToken(_ token: String, file: String, _ section: String) throws
     }
 }
 
+extension ServerConnectionSettings {
+    fileprivate func checkTLS() throws(ConfigurationError) {
+        try tls.check("connect.tls")
+        guard tls.pin != nil, url.scheme != .https else { return }
+        throw .expected("an https URL, since connect.tls.pin is set", at: "connect.url", got: url.description)
+    }
+}
+
 extension StatusConfiguration {
     public func check() throws(ConfigurationError) {
         try tls.check("server.tls")
@@ -173,7 +194,7 @@ extension StatusConfiguration {
 
 extension AgentConfiguration {
     public func check() throws(ConfigurationError) {
-        try connect.tls.check("connect.tls")
+        try connect.checkTLS()
         try checkToken(connect.token, file: connect.tokenFile, "connect")
         try inspect.check("inspect")
         for (index, listener) in listeners.enumerated() { try listener.check("listeners[\(index)]") }
@@ -300,7 +321,7 @@ extension ListenerConfiguration {
 
 extension ForwardConfiguration {
     public func check() throws(ConfigurationError) {
-        try connect.tls.check("connect.tls")
+        try connect.checkTLS()
         try checkToken(connect.token, file: connect.tokenFile, "connect")
         try proxy.validate(against: connect)
         for port in ports where port.protocol == .udp && port.listen?.isSocket == true {

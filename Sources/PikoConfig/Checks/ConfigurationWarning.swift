@@ -8,12 +8,13 @@ public struct ConfigurationWarning: Equatable, Sendable {
         case emptyFile, unexpandedVariable, unsetVariable, signedDefault, strayCharacter, knownSecret, shortSecret
         case portPair, hostFromFile
         case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
-        case overlappingTenants, openUpstreamPort, rawSecret
+        case overlappingTenants, openUpstreamPort, rawSecret, unusedFile
 
         /// The message of the log line.
         public var title: StaticString {
             switch self {
             case .emptyFile: "no configuration"
+            case .unusedFile: "configuration file not used"
             case .unexpandedVariable: "variable not expanded"
             case .portPair: "address with two ports"
             case .hostFromFile: "command without an address"

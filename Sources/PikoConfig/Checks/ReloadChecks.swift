@@ -56,7 +56,7 @@ extension ServerConfiguration {
     /// Throws if this reloaded configuration has lost a whole section that protects `old`.
     public func checkReloadKeepsProtections(from old: Self) throws(ConfigurationError) {
         let sections: [(name: String, isSet: (Self) -> Bool)] = [
-            ("secret_file", { !$0.secretFile.isEmpty }),
+            ("secret_file", { !$0.secretFile.isEmpty }), ("address", { $0.address != nil }),
             ("domain", { !$0.domain.isEmpty }), ("access", { !$0.access.isEmpty }), ("login", \.login.isEnabled),
             ("proxy.auth", \.proxy.auth.isEnabled), ("proxy.tls", \.proxy.tls.isEnabled),
             ("upstream.auth", { $0.upstream.auth.isEnabled || !$0.upstream.tenants.isEmpty }),

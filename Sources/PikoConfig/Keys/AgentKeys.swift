@@ -25,7 +25,7 @@ extension AgentConfiguration {
                 "url", \.url, .url(8001),
                 """
                 URL of the server's upstream port, such as https://piko.example.com. May include a path prefix. \
-                Or set PIKO_CONNECT_URL.
+                Or set PIKO_CONNECT_URL. A token can supply it.
                 """),
             ConfigurationKey("token", \.token, .token, "Token for the server. Or set PIKO_CONNECT_TOKEN.").live(),
             ConfigurationKey(
@@ -48,7 +48,7 @@ extension AgentConfiguration {
                 """),
             .init("once", \.once, .boolean, "Exit if not connected within connect.timeout at startup."),
         ]
-        return keys + tunnelsKeys + SharedKeys.clientTLS.under("tls", \.tls)
+        return keys + tunnelsKeys + SharedKeys.connectTLS.under("tls", \.tls)
     }
 
     private static var tunnelsKeys: [ConfigurationKey<AgentConnectConfiguration>] {

@@ -126,7 +126,7 @@ extension ConfigurationKey {
     }
 
     /// - Parameter help: explains why; nil keeps the existing help text.
-    func with(_ support: KeySupport, _ help: String? = nil) -> Self {
+    public func with(_ support: KeySupport, _ help: String? = nil) -> Self {
         var key = self
         key.support = support
         if let help { key.help = help }

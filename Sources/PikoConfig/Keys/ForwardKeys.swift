@@ -33,7 +33,7 @@ extension ForwardConfiguration {
                 "url", \.url, .url(8000),
                 """
                 URL of the server's proxy port, such as https://piko.example.com. May include a path prefix. \
-                Or set PIKO_CONNECT_URL.
+                Or set PIKO_CONNECT_URL. A token can supply it.
                 """),
             .init("token", \.token, .token, "Token for the server. Or set PIKO_CONNECT_TOKEN."),
             .init(
@@ -50,7 +50,7 @@ extension ForwardConfiguration {
             ConfigurationKey("headers", \.headers, .connectHeaders, SharedKeys.headersHelp).unset(by: "[]"),
             .init("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp),
         ]
-        return keys.live() + SharedKeys.clientTLS.under("tls", \.tls)
+        return keys.live() + SharedKeys.connectTLS.under("tls", \.tls)
     }
 }
 

@@ -17,7 +17,7 @@ extension ServerConfiguration {
             + [SharedKeys.streamWindow(\Self.streamWindow)]
             + AcmeConfiguration.keys.under("acme", \.acme)
             + LoginConfiguration.keys.under("login", \.login)
-            + [domainKey, secretFileKey, hostsKey, accessKey, serveKey, portsKey, stateDirKey]
+            + [domainKey, addressKey, secretFileKey, hostsKey, accessKey, serveKey, portsKey, stateDirKey]
             + [SharedKeys.gracePeriod(\.gracePeriod)]
     }
 
@@ -27,6 +27,18 @@ extension ServerConfiguration {
             """
             Public domain of the server. Endpoints are served at https://ENDPOINT.DOMAIN, and agents connect to \
             https://DOMAIN.
+            """)
+    }
+
+    private static var addressKey: ConfigurationKey<Self> {
+        let type: ValueType<ConfiguredURL?> = ValueType(
+            "HOST", "an IP address or a host name, with an optional port, such as 203.0.113.7 or [2001:db8::7]:8443",
+            read: { ConfiguredURL(address: $0).map(Optional.some) }, write: { $0?.authority ?? "" })
+        return ConfigurationKey(
+            "address", \ServerConfiguration.address, type.neverEmpty(),
+            """
+            Public IP address or host name of a server without a domain, with an optional port (default 443). Agents \
+            and clients share that port. Tokens carry this address and the hash of the public key in proxy.tls.
             """)
     }
 

@@ -135,6 +135,17 @@ enum SharedKeys {
     /// TLS keys of a client that connects to a server.
     static var clientTLS: [ConfigurationKey<ClientTLSConfiguration>] { clientTLS(towards: "server") }
 
+    /// TLS keys of an agent or a forward.
+    static var connectTLS: [ConfigurationKey<ClientTLSConfiguration>] {
+        let type: ValueType<KeyPins?> = ValueType(
+            "PIN", KeyPins.expected, read: { KeyPins($0).map(Optional.some) }, write: { $0?.description ?? "" })
+        let help: String = """
+            Hash of the server's public key, such as sha256//BASE64. Separate several with semicolons. Without \
+            root_cas, nothing else is verified. Default: the token's pin, if the URL is the token's.
+            """
+        return clientTLS + [ConfigurationKey("pin", \ClientTLSConfiguration.pin, type.neverEmpty(), help)]
+    }
+
     /// TLS keys of a client that connects to `peer`.
     static func clientTLS(towards peer: String) -> [ConfigurationKey<ClientTLSConfiguration>] {
         [

@@ -14,6 +14,7 @@ extension EngineError {
         case .authority: "set \(port).tls.client.root_cas to the CA bundle that verifies that node's certificate"
         case .otherName:
             "add this address to that node's certificate, or set \(port).tls.client.server_name to a name in it"
+        case .otherKey: "give all nodes the same \(port).tls.key and \(port).tls.cert"
         case .clientCertificate: "set \(port).tls.client.cert and \(port).tls.client.key"
         case .name, .date, .oldTLS, .other: nil
         }

@@ -29,16 +29,17 @@ package final class EmbeddedNode: Sendable {
 
     /// Starts on free ports.
     /// - Parameter key: the secret of tokens (HMAC), which both ports then ask for; empty for no tokens.
-    package init(key: String, features list: FeatureList = []) throws {
-        var configuration = ServerConfiguration()
+    package init(key: String, features list: FeatureList = [], base: ServerConfiguration = .init()) throws {
+        var configuration = base
         configuration.engine.loops = 1
         configuration.proxy.accessLog.disable = true
         configuration.proxy.auth.hmacSecretKey = key
         configuration.upstream.auth.hmacSecretKey = key
         let log = Log.quiet
         node = try ServerNode(
-            configuration: configuration, tokens: try NodeTokens(configuration, log: log), features: list,
-            log: log, mainThread: MainThread())
+            configuration: configuration, tokens: try NodeTokens(configuration, log: log),
+            tls: try ServerTLS(configuration, TLSStore(log: log), log: log), features: list, log: log,
+            mainThread: MainThread())
         let node = self.node
         let member = node.loops.members[0]
         let features = LoopBound<ActiveFeatures>(on: member.loop)

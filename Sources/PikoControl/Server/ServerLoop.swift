@@ -656,7 +656,7 @@ extension HTTPProxySettings {
         tcpMustBeDeclared = configuration.tcpMustBeDeclared
         headLimits = HeadLimits(bytes: http.maxHeaderBytes)
         http2WebSockets = http.http2WebSockets
-        takesAgents = !server.domain.isEmpty && server.upstream.tls.clientCAs.isEmpty
+        takesAgents = server.takesAgentsAtProxyPort
         redirectsToTLS = configuration.redirectAddr != nil
         timeout = TimeAmount(configuration.timeout)
         connectTimeout = max(connectTimeout, TimeAmount(configuration.queueTimeout))

@@ -102,7 +102,10 @@ struct ServerTLS: Sendable {
         }
         if admin.reachesOthers { admins = try store.client(admin.client, "admin.tls.client") }
         try store.lend(configuration.hosts, on: certificates)
-        if configuration.ordersCertificates { certificates.defaultName = configuration.domain.lowercased() }
+        // Clients of `address` send no server name for an IP address, and need the pinned key.
+        if configuration.ordersCertificates, !proxy.isEnabled {
+            certificates.defaultName = configuration.domain.lowercased()
+        }
         refusals = store.refusals
     }
 

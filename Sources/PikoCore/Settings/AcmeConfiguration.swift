@@ -37,5 +37,7 @@ public struct AcmeConfiguration: Equatable, Sendable {
 
 extension ServerConfiguration {
     /// Whether the server orders its certificates with ACME.
-    public var ordersCertificates: Bool { !domain.isEmpty && !acme.disable && !proxy.tls.isEnabled }
+    public var ordersCertificates: Bool {
+        !domain.isEmpty && !acme.disable && (!proxy.tls.isEnabled || address != nil)
+    }
 }

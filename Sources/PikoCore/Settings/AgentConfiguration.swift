@@ -171,12 +171,15 @@ public struct HTTPClientConfiguration: Equatable, Sendable {
 
 /// `connect.*` of an agent: the connection to the server's upstream port.
 public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Sendable {
+    public static let port: ServerPortKind = .upstream
+
     public var url = ConfiguredURL(host: "localhost", port: 8001)
     /// Sent as `Authorization: Bearer TOKEN`. Empty: no token.
     public var token = ""
     /// A file with the token, read again for every dial. Empty: no file.
     public var tokenFile = ""
     public var loginFile = ""
+    public var tokenPins: KeyPins?
     public var headers = ConnectHeaders()
     /// The secret of a device that can keep nothing. Empty: it keeps one in a file.
     public var deviceID = ""

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The defaults that `domain` implies for a server with a public name. The configuration is read a second time on top of
-// them, so that each can still be overridden. Plain values.
+// The defaults that `domain` or `address` implies for a public server. The configuration is read a second time on top
+// of them, so that each can still be overridden. Plain values.
 
 extension ServerConfiguration {
     /// Whether the proxy port speaks TLS.
@@ -11,20 +11,21 @@ extension ServerConfiguration {
         !domain.isEmpty && !upstream.auth.isEnabled && upstream.tenants.isEmpty && upstream.tls.clientCAs.isEmpty
     }
 
-    /// The defaults that follow from this configuration; nil without `domain`.
+    /// The defaults that follow from this configuration; nil without `domain` and `address`.
     public var domainDefaults: Self? {
-        guard !domain.isEmpty else { return nil }
+        guard !domain.isEmpty || address != nil else { return nil }
 
         var defaults = Self()
         defaults.domain = domain
-        defaults.proxy.domains = [domain]
-        if speaksTLS {
+        if !domain.isEmpty { defaults.proxy.domains = [domain] }
+        if !domain.isEmpty, speaksTLS {
             defaults.proxy.bindAddr = HostPort(port: 443)
             defaults.proxy.redirectAddr = HostPort(port: 80)
             // Nodes dial each other by IP address, which the certificate does not cover, so they verify the domain
             // instead.
-            defaults.proxy.tls.client.serverName = domain
+            if address == nil { defaults.proxy.tls.client.serverName = domain }
         }
+        if let address { defaults.proxy.bindAddr = HostPort(port: address.port) }
 
         // A single node needs no remote admin port, and admin tokens must not cross a network unencrypted.
         let gossip = cluster.gossipAddress.host
@@ -32,6 +33,16 @@ extension ServerConfiguration {
             defaults.admin.bindAddr.host = "127.0.0.1"
         }
         return defaults
+    }
+
+    /// Puts `address` and the pin of the proxy port's key into all new tokens. Nodes share that key, so they verify
+    /// each other by it, unless they have a CA bundle.
+    public mutating func setPinnedServer(_ server: PinnedServer) {
+        proxy.auth.server = server
+        upstream.auth.server = server
+        admin.auth.server = server
+        for index in upstream.tenants.indices { upstream.tenants[index].auth.server = server }
+        if proxy.tls.client.rootCAs.isEmpty { proxy.tls.client.pin = server.pin }
     }
 
     /// Sets the public URL, which depends on the port. Call it after the whole configuration is loaded.

@@ -31,12 +31,15 @@ public struct ForwardConfiguration: Equatable, Sendable {
 
 /// `connect.*` of a forward: the connection to the server's proxy port.
 public struct ForwardConnectConfiguration: ServerConnectionSettings, Equatable, Sendable {
+    public static let port: ServerPortKind = .proxy
+
     public var url = ConfiguredURL(host: "localhost", port: 8000)
     /// Sent as `Authorization: Bearer TOKEN`. Empty: no token.
     public var token = ""
     /// A file with the token, read again for every connection. Empty: no file.
     public var tokenFile = ""
     public var loginFile = ""
+    public var tokenPins: KeyPins?
     public var headers = ConnectHeaders()
     /// Timeout for one connection to the server.
     public var timeout: Duration = .seconds(30)

@@ -8,6 +8,9 @@ public struct SavedLogin: Equatable, Sendable {
     public let agents: ConfiguredURL
     /// The credential, which is sent in place of a token.
     public let login: String
+    /// The port that accepts a saved token. nil for single sign-on, which serves all ports.
+    public var port: ServerPortKind?
+    public var pin: KeyPins?
 
     public init(url: ConfiguredURL, agents: ConfiguredURL, login: String) {
         self.url = url
@@ -15,10 +18,14 @@ public struct SavedLogin: Equatable, Sendable {
         self.login = login
     }
 
-    /// Whether the login may be sent to this server: it has the same host name, and uses TLS if the login did.
+    /// Whether the login may be sent to this server: it has the same host name, and uses TLS if the login did. A token
+    /// goes only to the URL that it was saved for.
     public func mayBeSent(to server: ConfiguredURL) -> Bool {
-        server.host == url.host && (server.scheme == .https || url.scheme == .http)
+        guard port == nil else { return server.isSame(as: url) }
+        return server.host == url.host && (server.scheme == .https || url.scheme == .http)
     }
+
+    public func serves(_ port: ServerPortKind) -> Bool { self.port == nil || self.port == port }
 
     /// Returns the login to send to this server.
     public static func select(from all: [SavedLogin], for server: ConfiguredURL) -> SavedLogin? {
@@ -27,13 +34,18 @@ public struct SavedLogin: Equatable, Sendable {
         return own.first { [$0.url.port, $0.agents.port].contains(server.port) } ?? own.first
     }
 
-    /// Returns `all` with this login first. It replaces an earlier one for the same server.
+    /// Returns `all` with this login first. It replaces earlier ones for the same server, except for a token of
+    /// another port, and except that single sign-on stays beside a token, so that `piko logout` can still end it.
     public func upserted(to all: [SavedLogin]) -> [SavedLogin] {
-        [self] + all.filter { $0.url != url }
+        [self] + all.filter { $0.url != url || port != nil && $0.port != port }
     }
 
-    /// One value per line. The file concatenates the texts of all logins, the newest first.
-    public var text: String { "\(url)\n\(agents)\n\(login)\n" }
+    /// Three lines. The file concatenates the texts of all logins, the newest first. Versions before 0.7.0 skip an
+    /// entry with a port or a pin, because of its spaces.
+    public var text: String {
+        let words: [String?] = [login, port?.rawValue, pin?.description]
+        return "\(url)\n\(agents)\n\(words.compactMap(\.self).joined(separator: " "))\n"
+    }
 
     /// Invalid entries are skipped.
     public static func parseFile(_ text: String) -> [SavedLogin] {
@@ -44,9 +56,13 @@ public struct SavedLogin: Equatable, Sendable {
     private init?(_ lines: ArraySlice<Substring>) {
         let lines = Array(lines)
         guard lines.count == 3, let url = ConfiguredURL(lines[0]), let agents = ConfiguredURL(lines[1]),
-            lines[2].utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F })
+            lines[2].utf8.allSatisfy({ $0 >= 0x20 && $0 < 0x7F })
         else { return nil }
-        self.init(url: url, agents: agents, login: String(lines[2]))
+        let words: [Substring] = lines[2].split(separator: " ", omittingEmptySubsequences: false)
+        self.init(url: url, agents: agents, login: String(words[0]))
+        port = words.count > 1 ? ServerPortKind(rawValue: String(words[1])) : nil
+        pin = words.dropFirst().last.flatMap { KeyPins($0) }
+        guard text == lines.joined(separator: "\n") + "\n" || words.count == 1 else { return nil }
     }
 }
 
@@ -65,11 +81,14 @@ extension ConfiguredURL {
 
 /// How an agent or a forward connects to its server.
 public protocol ServerConnectionSettings {
+    static var port: ServerPortKind { get }
     var url: ConfiguredURL { get set }
     var token: String { get }
     var tokenFile: String { get }
     /// The file with the user's login, read again for every dial. Empty: none.
     var loginFile: String { get set }
+    /// The keys that a token may name, if the first token has named the server (`PinnedServer`).
+    var tokenPins: KeyPins? { get set }
     var headers: ConnectHeaders { get }
     var proxyURL: OutboundProxy? { get }
     var tls: ClientTLSConfiguration { get set }

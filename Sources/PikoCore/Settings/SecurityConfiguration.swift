@@ -16,6 +16,8 @@ public struct AuthConfiguration: Equatable, Sendable {
     /// A token without `piko.endpoints` permits no endpoint, instead of all.
     public var requireEndpoints = false
     public var jwks = JWKSConfiguration()
+    /// What new tokens say about the server. No key sets it; it follows from `address`.
+    public var server: PinnedServer?
 
     public init() {}
 
@@ -62,6 +64,7 @@ public struct ClientTLSConfiguration: Hashable, Sendable {
     public var rootCAs = ""
     public var serverName = ""
     public var insecureSkipVerify = false
+    public var pin: KeyPins?
 
     public init() {}
 }

@@ -6,6 +6,10 @@
 public struct ServerConfiguration: Equatable, Sendable {
     /// The public name of the server, in lower case. Empty: none. Other defaults follow from it (DomainDefaults.swift).
     public var domain = ""
+    /// The public URL of a server that agents and clients verify by its key. Other defaults follow from it, too.
+    public var address: ConfiguredURL?
+    /// The file of `piko server init`, if the server was started without any file. No key sets it.
+    public var unusedFile: String?
     /// The file from which the keys of all ports are derived (SecretFileContents). Empty: none.
     public var secretFile = ""
     public var proxy = ProxyConfiguration()
@@ -35,10 +39,13 @@ public struct ServerConfiguration: Equatable, Sendable {
 
     public init() {}
 
+    /// Whether agents can connect to the proxy port.
+    public var takesAgentsAtProxyPort: Bool { (!domain.isEmpty || address != nil) && upstream.tls.clientCAs.isEmpty }
+
     /// Where agents connect, as people outside see it: the port for agents at the name where people log in. Whoever
     /// logs in with TLS also needs TLS there. Empty without `proxy.public_url`.
     public var agentsURL: String {
-        if !domain.isEmpty, upstream.tls.clientCAs.isEmpty, let url = proxy.publicURL { return url.home }
+        if takesAgentsAtProxyPort, let url = proxy.publicURL?.home ?? address?.description { return url }
         guard var url = proxy.publicURL.flatMap({ ConfiguredURL($0.home) }) else { return "" }
         url.port = upstream.bindAddr.port
         if !upstream.tls.cert.isEmpty { url.scheme = .https }

@@ -28,7 +28,7 @@ public final class Site: Sendable {
     public let isForeign: Bool
     /// The host name is a custom domain. Peers may not know it, so forwarded requests name the endpoint.
     public let isConfigured: Bool
-    /// The host name is one of `proxy.domains` itself, and no custom domain.
+    /// The host name is `address` or one of `proxy.domains` itself, and no custom domain.
     private let isBareDomain: Bool
     /// The Host and `x-piko-endpoint` as sent, and the `SiteTable` version that resolved them; nil if the site must not
     /// be cached.
@@ -117,7 +117,7 @@ public final class Site: Sendable {
     /// Web pages can send `x-piko-endpoint`, so a request with that header cannot use a login.
     public var loginRole: LoginRole { hasField ? .elsewhere : hostRole }
 
-    /// Whether agents may dial this host name, on a server with `domain`.
+    /// Whether agents may dial this host name, on a server with `domain` or `address`.
     public var acceptsAgents: Bool { !hasField && (hostRole == .home || isBareDomain) }
 
     /// The first label of the host name, if it accepts logins.

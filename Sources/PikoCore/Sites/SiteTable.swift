@@ -30,6 +30,8 @@ public struct SiteTable: Sendable {
     private var hasLogin = false
     /// `domain` in lower case.
     private var domain = ""
+    /// The host of `address`.
+    private var address: String?
     /// Incremented whenever a name may resolve differently.
     public private(set) var version: UInt64 = 0
 
@@ -85,6 +87,7 @@ public struct SiteTable: Sendable {
 
         hasLogin = configuration.login.isEnabled
         domain = configuration.domain.lowercased()
+        address = configuration.address?.host
         let home = configuration.domain.isEmpty ? nil : LoginHostClassifier(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginHostClassifier.init)].compactMap(\.self)
         version += 1
@@ -100,8 +103,10 @@ public struct SiteTable: Sendable {
         let hasDot = value?.name.last == ByteClass.dot
         let place = homes.lazy.map { $0.loginRole(of: host, hasDot: hasDot) }.first { $0 != .elsewhere } ?? .elsewhere
         let configured = hosts?.endpoint(of: host)
-        let isForeign = configured == nil && names.host.map { domains?.contains($0) == false } ?? false
-        let isBareDomain = configured == nil && domains?.isBareName(host) == true
+        // A server with `address` is also reached by its other IP addresses, as in its own network.
+        let isAddress: Bool = address != nil && (host == address || value?.endpoint == nil)
+        let isForeign = configured == nil && !isAddress && names.host.map { domains?.contains($0) == false } ?? false
+        let isBareDomain = configured == nil && (isAddress || domains?.isBareName(host) == true)
 
         var label: String?
         // Endpoints share the bare domain, so there, a response to a request without the header varies by it too.
@@ -180,8 +185,10 @@ public struct SiteTable: Sendable {
     /// Whether the endpoint's last agent used TLS passthrough.
     public func lastAgentUsedTLSPassthrough(endpoint: String) -> Bool { passedLast.contains(endpoint) }
 
-    /// Whether the host is `domain` itself. piko answers there, so no service gets its TLS connections.
-    public func isServerDomain(_ host: String) -> Bool { HostValue.foldedName(of: host) == domain }
+    /// Whether the host is `domain` or `address` itself. piko answers there, so no service gets its TLS connections.
+    public func isServerDomain(_ host: String) -> Bool {
+        HostValue.foldedName(of: host).map { $0 == domain || $0 == address } ?? false
+    }
 
     /// Whether a custom domain routes to the endpoint.
     public func hasCustomDomain(_ endpoint: String) -> Bool { hosts?.contains(endpoint: endpoint) ?? false }

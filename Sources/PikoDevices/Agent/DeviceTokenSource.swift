@@ -280,12 +280,25 @@ final class DeviceTokenSource: CredentialSource {
     /// content stays in use.
     private func reloadConfiguredTokenFile() {
         guard let text = try? TokenFile.read(file, otherwise: ""), text != operatorToken else { return }
+        do throws(DialFailure) {
+            try TokenFile.check(text, names: configuration.connect.tokenPins)
+        } catch {
+            guard reported.insert(error.description).inserted else { return }
+            return log.warn("connect.token_file is ignored") { $0.add("error", error.description) }
+        }
         operatorToken = text
         loadDeviceToken()
     }
 
     private func loadDeviceToken() {
-        let stored = storage.loadIdentity(operatorToken: operatorToken)
+        var stored = storage.loadIdentity(operatorToken: operatorToken)
+        // A restart with the enrolment key of another server has moved the device, and that server must not get its
+        // old token. A server that has only a new key or a new address renews it.
+        if let issuer = UnverifiedToken(stored.token).server, !issuer.url.isSame(as: configuration.connect.url),
+            configuration.connect.tokenPins?.includes(issuer.pin) == false
+        {
+            stored = DeviceIdentityFile(text: "")
+        }
         let id = DeviceIdentityStorage.tokenID(of: operatorToken)
         let choice = stored.chooseToken(
             operatorTokenKind: UnverifiedClaims.kind(of: operatorToken), operatorTokenID: id)

@@ -153,7 +153,8 @@ final class DashboardHandler {
             (
                 "clients",
                 makeAddressJSON(
-                    server.proxy.publicURL?.home ?? "", port: server.proxy.bindAddr.port, tls: server.proxy.tls)
+                    server.proxy.publicURL?.home ?? server.address?.description ?? "", port: server.proxy.bindAddr.port,
+                    tls: server.proxy.tls)
             ),
             ("agents_need_token", .flag(server.upstream.auth.isEnabled || !server.upstream.tenants.isEmpty)),
         ]

@@ -41,6 +41,7 @@ extension ServerConfiguration {
     fileprivate var sharedSections: [String: [String]] {
         [
             "access": access.map(\.sharedText),
+            "address": proxy.auth.server.map { [$0.url.description, $0.pin.description] } ?? [],
             "serve": serve.map(\.sharedText),
             "domain": [domain],
             "hosts": [

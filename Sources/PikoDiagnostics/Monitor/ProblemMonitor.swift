@@ -197,6 +197,9 @@ final class ProblemMonitor {
         if configuration.hasOpenUpstreamPort {
             own.reports.append(.init(.openUpstreamPort, subject: "", detail: "", since: started))
         }
+        if let file = configuration.unusedFile {
+            own.reports.append(.init(.unusedFile, subject: file, detail: "", since: started))
+        }
         own.notifies = !configuration.notify.url.isEmpty
         addFingerprints(of: configuration, to: &own)
     }

@@ -418,7 +418,7 @@ extension ProxyError.Cause {
         case .name: self = .unresolved
         case .refused: self = .refused
         case .unreachable: self = .noRoute
-        case .authority, .otherName, .date: self = .untrusted
+        case .authority, .otherName, .otherKey, .date: self = .untrusted
         case _ where error == .addressNotAvailable: self = .noLocalPort
         case _ where error.isExhaustion: self = .noDescriptor
         default:

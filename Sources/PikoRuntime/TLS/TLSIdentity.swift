@@ -16,6 +16,8 @@ public final class TLSIdentity: Sendable {
         var authorities: String?
         /// Whether a client accepts any certificate.
         var isUnchecked = false
+        /// The keys that a client accepts.
+        var pins: KeyPins?
         /// What a server sends to peers that do not speak TLS.
         var plainAnswer: String?
         /// Whether the server's session tickets are valid for the other nodes of the cluster.
@@ -128,7 +130,7 @@ public final class TLSIdentity: Sendable {
             guard files.isServer else {
                 return try .client(
                     certificate: files.certificate, key: files.key, roots: files.authorities,
-                    isUnchecked: files.isUnchecked)
+                    isUnchecked: files.isUnchecked, pins: files.pins)
             }
             if files.isLent { return try .lender(certificate: files.certificate ?? "", key: files.key ?? "") }
             return try .server(

@@ -162,6 +162,7 @@ package final class TLSStore {
             isServer: false, certificate: configuration.cert.unlessEmpty, key: configuration.key.unlessEmpty)
         files.authorities = configuration.rootCAs.unlessEmpty
         files.isUnchecked = configuration.insecureSkipVerify
+        files.pins = configuration.pin
         return try identity(section, files, serverName: configuration.serverName.unlessEmpty, in: &ends)
     }
 
@@ -193,7 +194,7 @@ package final class TLSStore {
 
     /// Logs a warning for each identity that accepts any certificate.
     func warnOfUnchecked() {
-        for end in ends where end.identity.files.isUnchecked {
+        for end in ends where end.identity.files.isUnchecked && end.identity.files.pins == nil {
             log.warn("certificates of peers are not verified") { $0.add("key", end.keys("insecure_skip_verify")) }
         }
     }

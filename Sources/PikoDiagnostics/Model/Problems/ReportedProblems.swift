@@ -259,6 +259,14 @@ extension ClusterProblemList {
             problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
             problem.advice = "Set secret_file, or a key of its own in upstream.auth, and give each agent a token."
             return problem
+        case .unusedFile:
+            var problem = Problem(
+                .accessOpen, subject: report.subject, level: .warning,
+                what: "A server runs without its file \(report.subject).")
+            problem.why = "It was started without --config.path, so the file's secret and access rules do not apply."
+            problem.advice = "Stop it, and start the systemd service piko-server, or run:"
+            problem.command = "piko server --config.path \(UntrustedText.escaped(report.subject, for: .command))"
+            return problem
         case .publicEndpoints:
             var problem = Problem(
                 .endpointPublic, subject: "", level: .warning,

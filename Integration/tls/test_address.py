@@ -1,0 +1,439 @@
+# SPDX-License-Identifier: MIT
+# `piko server init --address`: tokens carry the server's URL and pin, and reach no other server.
+# packaging/test_packages.py runs the manual's six lines with real systemd.
+
+import base64
+import contextlib
+import hashlib
+import json
+import re
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import threading
+
+import jwt
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from harness import acme, builds
+from harness.piko import Node, binary, has_listener
+from harness.ports import free_port
+from harness.process import PikoProcess, Process
+from harness.proxies import Tinyproxy
+from harness.systemd import Machine
+from harness.terminal import ForegroundJob
+from harness.usage import eventually
+from peer.client import fetch
+
+pytestmark = [pytest.mark.plain("init makes the certificate"), pytest.mark.tokenless("init makes the secret")]
+
+
+def succeeded(done):
+    assert done.child.returncode == 0, done.log
+    return done.out
+
+
+def failed(done):
+    assert done.child.returncode == 1, done.out
+    return done.log
+
+
+def claims(file):
+    return jwt.decode(file.read_text().split()[0], options={"verify_signature": False})
+
+
+class Server:
+    """The files of `init`. `start` runs them."""
+
+    def __init__(self, piko, name, *flags, host="127.0.0.1", port=None, address=None):
+        self.piko, self.folder, self.port = piko, piko.directory / name, port or free_port()
+        self.admin, self.gossip = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+        self.url = f"https://{address or f'{host}:{self.port}'}"
+        self.config = "--config.path", self.folder / "server.yaml"
+        self.printed = succeeded(piko.run(
+            "server", "init", self.folder, "--address", self.url.removeprefix("https://"), "--grace-period", "1s",
+            "--proxy.bind-addr", f"{host}:{self.port}", "--upstream.bind-addr", f"127.0.0.1:{free_port()}",
+            "--admin.bind-addr", self.admin, "--cluster.gossip.bind-addr", self.gossip, *flags))
+        key = x509.load_pem_x509_certificate((self.folder / "tls.crt").read_bytes()).public_key()
+        der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+        self.pin = f"sha256//{base64.b64encode(hashlib.sha256(der).digest()).decode()}"
+
+    def start(self, *flags, **options):
+        self.node = self.piko.start(Node, "server", self.piko.looped("server", *self.config, *flags), **options)
+        self.node.admin = self.admin
+        self.piko.until(self.node, lambda: self.node.ready)
+        return self
+
+    def run(self, *words):
+        return succeeded(self.piko.run(*words, *self.config))
+
+    def token(self, *words):
+        file = self.folder / f"{self.piko.started}.token"
+        file.write_text(self.run("token", *words))
+        return file
+
+    def get(self, endpoint):
+        """The response of an endpoint, with the curl line that `init` has printed."""
+        shutil.copy(self.token("client", "*"), self.folder / "ann.token")
+        line = re.search(r"^  (curl .*)", self.printed, re.MULTILINE)[1].replace("my-db", endpoint)
+        done = subprocess.run(line, shell=True, cwd=self.folder, capture_output=True, text=True, timeout=20, check=False)
+        return done.stdout
+
+
+@pytest.fixture
+def server(piko):
+    return Server(piko, "one").start()
+
+
+@pytest.fixture
+def home(tmp_path):
+    return {"HOME": str(tmp_path), "XDG_CONFIG_HOME": str(tmp_path / "home")}
+
+
+def agent(piko, kind, endpoint, service, *flags, **options):
+    process = piko.start(PikoProcess, "agent", piko.looped("agent", kind, endpoint, service.addr, *flags), **options)
+    process.endpoint = process.wait_line(lambda line: line["msg"] == "connected to server")["endpoint_id"]
+    return process
+
+
+def forward(piko, *flags, **options):
+    port = free_port()
+    process = piko.start(PikoProcess, "forward", piko.looped("forward", f"127.0.0.1:{port}", "db", *flags), **options)
+    process.addr = f"127.0.0.1:{port}"
+    piko.until(process, lambda: has_listener(port))
+    return process
+
+
+@contextlib.contextmanager
+def impostor(port, cert, key, version=ssl.TLSVersion.MAXIMUM_SUPPORTED):
+    """A TLS server. Yields what each connection has sent after the handshake."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(cert, key)
+    context.maximum_version = version
+    received = []
+
+    def serve():
+        with contextlib.suppress(OSError):
+            while True:
+                raw, data = listener.accept()[0], b""
+                raw.settimeout(10)
+                with contextlib.suppress(OSError), raw, context.wrap_socket(raw, server_side=True) as connection:
+                    data = connection.recv(65536)
+                received.append(data)
+
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        yield received
+        with contextlib.suppress(OSError):
+            listener.shutdown(socket.SHUT_RDWR)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost", pytest.param("[::1]", marks=pytest.mark.require("ipv6"))])
+def test_a_token_is_all_that_the_other_machine_needs(piko, service, home, host):
+    server = Server(piko, "one", host=host).start()
+    held = server.token("agent", "db,web", "--name", "db")
+    assert (claims(held)["piko_url"], claims(held)["piko_pin"]) == (server.url, server.pin)
+    agent(piko, "tcp", "db", service, "--connect.token-file", held)
+    agent(piko, "http", "web", service, env={"PIKO_CONNECT_TOKEN": held.read_text()})
+    assert server.get("web") == "hello"
+
+    out = succeeded(piko.run("login", "--connect.token-file", server.token("client", "db", "--name", "ann"), env=home))
+    assert re.match(rf"You are ann at {re.escape(server.url)}\. Your token expires in (29|30) days, at ", out)
+    assert fetch(forward(piko, env=home).addr, "db").body == b"hello"
+
+
+def test_a_host_name_serves_agents_even_if_an_endpoint_has_its_first_label(piko, service):
+    port = free_port()
+    server = Server(piko, "one", port=port, address=f"VPS.localhost:{port}").start()
+    held = server.token("agent", "*")
+    assert claims(held)["piko_url"] == f"https://vps.localhost:{port}"
+    agent(piko, "tls", "vps", service, "--connect.token-file", held)
+    agent(piko, "http", "web", service, "--connect.token-file", held)
+    assert server.get("web") == "hello"
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=["1.2", "1.3"])
+def test_another_server_at_the_same_address_receives_no_token(piko, authority, home, tmp_path, version):
+    server = Server(piko, "one")
+    held, key, client = server.token("agent", "db"), server.token("agent", "--device", "d-*"), server.token("client", "db")
+    # Even a certificate from one of the system's CAs is no fallback.
+    identity, env = authority.identity("IP:127.0.0.1"), {**home, "SSL_CERT_FILE": authority.roots}
+    proxy = Tinyproxy(tmp_path)
+    commands = [
+        ["agent", "tcp", "db", "1", "--connect.token-file", held, "--connect.timeout", "1s"],
+        ["agent", "tcp", "d-*", "1", "--connect.token-file", key, "--connect.timeout", "1s"],
+        ["forward", "db", "--connect.token-file", client, "--", "true"],
+        ["forward", "list", "--connect.token-file", client, "--connect.url", f"{server.url}/"],
+        ["forward", "list", "--connect.token-file", client, "--connect.tls.insecure-skip-verify"],
+        ["forward", "list", "--connect.token-file", client, "--connect.proxy-url", proxy.url],
+        ["login", "--connect.token-file", client],
+        ["login", "--connect.token-file", held],
+    ]
+    try:
+        with impostor(server.port, identity.cert, identity.key, version) as received:
+            for words in commands:
+                log = piko.run(*words, env=env, timeout=30).log.replace("\\/", "/")
+                assert re.search(f"expected {re.escape(server.pin)}, got sha256//[A-Za-z0-9+/]{{43}}=", log), (words, log)
+            eventually(lambda: len(received) >= len(commands))
+            assert not any(received) and not (tmp_path / "home/piko/login").exists()
+
+            # An explicit CA bundle outranks the token. That also shows that this server would have recorded a token.
+            piko.run("forward", "list", "--connect.token-file", client, "--connect.tls.root-cas", authority.roots)
+            eventually(lambda: client.read_bytes().strip() in received[-1])
+    finally:
+        proxy.kill()
+
+
+def test_a_running_agent_and_forward_do_not_resume_with_another_server(piko, server, service):
+    one = agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"))
+    two = forward(piko, "--connect.token-file", server.token("client", "db"))
+    other = Server(piko, "other")
+    assert fetch(two.addr, "db").body == b"hello"
+    server.node.stop()
+    with impostor(server.port, other.folder / "tls.crt", other.folder / "tls.key") as received:
+        with socket.create_connection(("127.0.0.1", int(two.addr.partition(":")[2]))):
+            for process in (one, two):
+                process.wait_line(lambda line: f"expected {server.pin}, got {other.pin}" in line.get("error", ""))
+        assert eventually(lambda: received) and not any(received)
+    server.start()
+    eventually(lambda: one.log.count("connected to server") > 1)
+    assert fetch(two.addr, "db").body == b"hello"
+
+
+def test_explicit_settings_outrank_the_token(piko, server, authority):
+    client = "forward", "list", "--connect.token-file", server.token("client", "db")
+    url, other = f"https://localhost:{server.port}", Server(piko, "other").pin
+    assert f"the token is for the server at {server.url}" in failed(piko.run(*client, "--connect.url", url))
+    succeeded(piko.run(*client, "--connect.url", url, "--connect.tls.pin", f"{other};{server.pin}"))
+    assert f"expected {other}, got {server.pin}" in failed(piko.run(*client, "--connect.tls.pin", other))
+    succeeded(piko.run(*client, "--connect.tls.root-cas", server.folder / "tls.crt"))
+
+    both = "--connect.tls.pin", server.pin, "--connect.tls.root-cas"
+    succeeded(piko.run(*client, *both, server.folder / "tls.crt"))
+    assert "self-signed" in failed(piko.run(*client, *both, authority.roots))
+    plain = "--connect.url", f"http://127.0.0.1:{server.port}", "--connect.tls.pin", server.pin
+    assert "expected an https URL" in failed(piko.run(*client, *plain))
+    for wrong in ("", server.pin[8:], server.pin[:-2], "key.pem"):
+        assert "expected sha256//" in failed(piko.run(*client, "--connect.tls.pin", wrong))
+
+
+@pytest.mark.parametrize("role", ["agent", "client", "device", "login"])
+def test_a_later_token_of_another_server_moves_nothing_and_is_not_sent(piko, server, service, home, role):
+    other = Server(piko, "other").start()
+    words = {"agent": ["agent", "db"], "device": ["agent", "--device", "d-*"]}.get(role, ["client", "db"])
+    held = server.token(*words)
+
+    def replace(issuer):
+        shutil.copy(issuer.token(*words), held)
+        if role == "login":
+            succeeded(piko.run("logout", env=home))
+            succeeded(piko.run("login", "--connect.token-file", held, env=home))
+
+    if role == "login":
+        replace(server)
+    flags = [] if role == "login" else ["--connect.token-file", held]
+    if words[0] == "agent":
+        process = agent(piko, "tcp", "db" if role == "agent" else "d-*", service, *flags)
+    else:
+        agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"))
+        process = forward(piko, *flags, env=home)
+    replace(other)
+    process.signal(signal.SIGHUP)
+    reloaded = process.wait_line(lambda line: line["msg"].startswith("configuration "))
+    assert role == "login" or "only a restart" in reloaded["error"]
+
+    server.node.stop()
+    with impostor(server.port, server.folder / "tls.crt", server.folder / "tls.key") as received:
+        if role == "device":
+            eventually(lambda: any(received))
+        else:
+            with contextlib.ExitStack() as stack:
+                if words[0] == "client":
+                    stack.enter_context(socket.create_connection(("127.0.0.1", int(process.addr.partition(":")[2]))))
+                process.wait_line(lambda line: re.search("is for another server|not logged in", line.get("error", "")))
+        assert held.read_bytes().strip() not in b"".join(received)
+    assert "upstream connected" not in other.node.log
+
+    replace(server.start())
+    if words[0] == "agent":
+        server.node.wait_line(lambda line: line["msg"] == "upstream connected")
+    else:
+        assert fetch(process.addr, "db").body == b"hello"
+
+
+def test_tokens_of_tenants_and_devices_name_the_server(piko, server, service):
+    tenant = server.folder / "acme.token"
+    tenant.write_text(re.search(r"eyJ[\w.-]+", server.run("server", "tenant", "add", "acme"))[0])
+    agent(piko, "http", "acme-web", service, "--connect.token-file", tenant)
+
+    key = server.token("agent", "--device", "d-*")
+    device = agent(piko, "http", "d-*", service, "--connect.token-file", key)
+    own = key.with_name(f"{key.name}.device")
+    assert (claims(own)["piko_url"], claims(own)["piko_pin"]) == (server.url, server.pin)
+    assert server.get(device.endpoint) == server.get("acme-web") == "hello"
+    device.stop()
+
+    # A restart with the enrolment key of another server does not show it the device's token.
+    other = Server(piko, "other")
+    shutil.copy(other.token("agent", "--device", "d-*"), key)
+    with impostor(other.port, other.folder / "tls.crt", other.folder / "tls.key") as received:
+        piko.run("agent", "http", "d-*", service.addr, "--connect.token-file", key, "--connect.timeout", "2s")
+        assert eventually(lambda: received) and all(key.read_bytes().strip() in request for request in received)
+
+
+def test_a_saved_token_goes_to_its_own_url_and_role_only(piko, server, service, home, tmp_path):
+    client = server.token("client", "db", "--name", "ann")
+    succeeded(piko.run("login", "--connect.token-file", client, env=home))
+    out = succeeded(piko.run("login", "--connect.token-file", server.token("agent", "db", "--name", "db"), env=home))
+    assert out.startswith(f"You are db at {server.url}. Your token expires at ")
+    assert (tmp_path / "home/piko/login").stat().st_mode & 0o777 == 0o600
+    agent(piko, "tcp", "db", service, env=home)
+    assert fetch(forward(piko, env=home).addr, "db").body == b"hello"
+
+    port = free_port()
+    with impostor(port, server.folder / "tls.crt", server.folder / "tls.key") as received:
+        url = f"https://127.0.0.1:{port}"
+        piko.run("forward", "list", "--connect.url", url, "--connect.tls.pin", server.pin, env=home)
+        piko.run("server", "status", "--server.url", url, "--server.tls.insecure-skip-verify", env=home)
+        eventually(lambda: len(received) >= 2)
+        assert all(request.startswith(b"GET ") and b"eyJ" not in request for request in received)
+
+    # A variable's token for another server is not replaced by the login.
+    other = Server(piko, "other").start()
+    variable = {**home, "PIKO_CONNECT_TOKEN_FILE": str(other.token("client", "db", "--name", "bob"))}
+    assert f"You are bob at {other.url}" in succeeded(piko.run("forward", "list", env=variable))
+    assert "stay valid" in succeeded(piko.run("logout", env=home)) and not (tmp_path / "home/piko/login").exists()
+
+
+def test_login_saves_a_token_of_any_server_after_it_has_worked(piko, home, tmp_path):
+    (tmp_path / "secret").write_text("0123456789abcdef" * 4)
+    (tmp_path / "wrong").write_text("fedcba9876543210" * 4)
+    node = piko.server("--secret-file", tmp_path / "secret")
+
+    def login(*words, url=(), secret="secret"):
+        (tmp_path / "token").write_text(succeeded(piko.run("token", *words, "--secret-file", tmp_path / secret)))
+        return piko.run("login", "--connect.token-file", tmp_path / "token", *url, env=home)
+
+    assert "missing argument: URL" in failed(login("client", "db"))
+    assert sorted(claims(tmp_path / "token")) == ["exp", "iat", "jti", "piko", "piko_port"]
+    assert "invalid token" in failed(login("client", "db", url=[node.proxy_url], secret="wrong"))
+    assert "invalid token" in failed(login("agent", "db", url=[node.upstream_url], secret="wrong"))
+    assert "expected a token of a client" in failed(login("admin", url=[node.proxy_url]))
+    assert not (tmp_path / "home/piko/login").exists()
+    succeeded(login("client", "db", "--name", "ann", url=[node.proxy_url]))
+    assert f"You are ann at {node.proxy_url}" in succeeded(piko.run("forward", "list", env=home))
+
+
+@pytest.mark.linux("needs systemd")
+@pytest.mark.namespaces
+def test_install_writes_url_and_pin_and_a_later_token_does_not_move_the_service(piko, server, service, authority):
+    machine = Machine(piko.directory)
+    file = machine.files / "agent-web.yaml"
+
+    def install(issuer, *flags):
+        words = "agent", "install", "http", "web", service.addr, "--connect.token-file", issuer.token("agent", "web")
+        return machine.piko(*words, *flags, SSL_CERT_FILE=authority.roots)
+
+    try:
+        for _ in range(2):
+            assert install(server).returncode == 0 and server.get("web") == "hello"
+        before = file.read_text()
+        home = {"HOME": str(piko.directory)}
+        assert machine.piko("login", "--connect.token-file", server.token("agent", "db"), **home).returncode == 0
+        assert "cannot use a saved token" in machine.piko("agent", "install", "tcp", "db", "1", **home).stderr
+        assert server.url in before and server.pin in before and "root_cas" not in before
+
+        other, rekeyed = Server(piko, "other").start(), Server(piko, "rekeyed", port=server.port)
+        for done in (install(rekeyed), install(rekeyed, "--connect.url", server.url), install(other)):
+            assert done.returncode == 1 and "another server" in done.stderr and file.read_text() == before
+        advice = done.stderr.partition(" add ")[2].replace("'", "").split()
+        assert install(other, *advice).returncode == 0 and other.get("web") == "hello"
+    finally:
+        machine.stop()
+
+
+def test_nodes_share_the_key_and_verify_each_other_by_it(piko, server, service):
+    shutil.copytree(server.folder, piko.directory / "two", ignore=shutil.ignore_patterns("server.yaml", "state"))
+    two = Server(piko, "two", "--cluster.join", server.gossip, address=f"127.0.0.1:{server.port}")
+    assert (two.folder / "tls.crt").read_text() == (server.folder / "tls.crt").read_text()
+    two.printed = two.printed.replace(str(server.port), str(two.port))
+    two.start()
+    agent(piko, "http", "web", service, "--connect.token-file", two.token("agent", "web"), "--connect.tunnels", "1")
+    assert two.get("web") == "hello"
+
+
+def test_init_keeps_the_key_when_the_address_is_corrected(piko):
+    wrong = Server(piko, "one", address="192.0.2.1")
+    assert "Open TCP port 443" in wrong.printed and not (wrong.folder / "tls.key").stat().st_mode & 0o037
+    (wrong.folder / "server.yaml").unlink()
+    server = Server(piko, "one").start()
+    assert server.pin == wrong.pin
+    context = ssl.create_default_context(cafile=server.folder / "tls.crt")
+    context.wrap_socket(socket.create_connection(("127.0.0.1", server.port)), server_hostname="127.0.0.1").close()
+
+    for address in ("https://192.0.2.1", "0.0.0.0", "::", "443", ":443", "192.0.2", "192.0.2.1:0", "a/b", "a,b", ""):
+        assert "expected an IP address" in failed(piko.run("server", "init", piko.directory / "x", "--address", address))
+    assert "'piko server init --address'" in failed(piko.run("server", "--address", "192.0.2.1"))
+    assert "did you mean --address" in failed(piko.run("server", "init", "192.0.2.1", cwd=piko.directory))
+
+
+@pytest.mark.slow
+def test_a_domain_can_be_added_while_pinned_agents_stay(piko, service, authority, tmp_path):
+    server, plain = Server(piko, "one"), free_port()
+    held = server.token("agent", "web")
+    with acme.Authority(tmp_path, authority, port=plain) as pebble:
+        domain = "--domain", "piko.example.com", "--proxy.redirect-addr", f"127.0.0.1:{plain}"
+        server.start(*domain, "--acme.directory", pebble.directory, env=pebble.env)
+        agent(piko, "http", "web", service, "--connect.token-file", held)
+        assert server.get("web") == "hello"
+        raw = socket.create_connection(("127.0.0.1", server.port))
+        pebble.trusting().wrap_socket(raw, server_hostname="web.piko.example.com").close()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_the_previous_release_works_with_the_certificate_and_accepts_the_tokens(piko, server, service, tmp_path):
+    old, held = builds.release_0_6_0(), server.token("agent", "web")
+    flags = re.search(r"^  (--connect.url .*)", server.printed, re.MULTILINE)[1].replace("'", "").split()
+    words = [old, "agent", "http", "web", service.addr, "--connect.token-file", held, *flags]
+    ports = [word for port in ("proxy", "admin", "cluster.gossip") for word in (f"--{port}.bind-addr", "127.0.0.1:0")]
+    upstream = f"127.0.0.1:{free_port()}"
+    older = [old, "server", "--secret-file", server.folder / "secret", "--upstream.bind-addr", upstream, *ports]
+    processes = [Process(words, tmp_path, "old-agent", cwd=server.folder), Process(older, tmp_path, "old-server")]
+    try:
+        processes[0].wait_line(lambda line: line["msg"] == "connected to server")
+        assert server.get("web") == "hello"
+        agent(piko, "http", "web", service, "--connect.token-file", held, "--connect.url", f"http://{upstream}")
+    finally:
+        for process in processes:
+            process.kill()
+
+
+def test_a_server_without_the_file_of_init_says_so(piko, home, tmp_path):
+    file = tmp_path / "home/piko/server.yaml"
+    succeeded(piko.run("server", "init", file.parent))
+    node = piko.server(env=home)
+    warning = node.wait_line(lambda line: line["msg"] == "configuration file not used")
+    assert warning["error"].endswith(f"piko server --config.path {file}")
+    assert fetch(node.proxy, "web").status == 502, "the file is not loaded"
+    eventually(lambda: f"--config.path {file}" in json.dumps(json.loads(node.ask("/status/problems").body)))
+    assert "not used" not in piko.run("server", "--config.check", "--config.path", file, env=home).log
+
+    for flags, line in (([], "read no file"), (["--config.path", file], f"read {file}")):
+        with contextlib.closing(ForegroundJob([binary(), "server", "--config.check", *flags])) as job:
+            assert job.wait() == 0 and line in job.output.decode()
+
+
+def test_revoking_an_endpoint_says_that_nothing_was_cut_off(piko, server, service):
+    agent(piko, "http", "web", service, "--connect.token-file", server.token("agent", "web"))
+    for _ in range(2):
+        first = server.run("server", "revoke", "web").splitlines()[0]
+        assert first.startswith("Nothing was cut off") and server.get("web") == "hello"
+    assert "Closed: 1 tunnel" in server.run("server", "revoke", first.split()[-1])
+
+    agent(piko, "http", "db", service, "--connect.token-file", server.token("agent", "db", "--name", "db"))
+    assert server.run("server", "revoke", "db").startswith("db is revoked.\n")
