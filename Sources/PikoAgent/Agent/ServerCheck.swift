@@ -37,16 +37,19 @@ public final class ServerCheck: Sendable {
             loop.post { [settings] in check.dial(settings, on: loop) }
             check.done.wait()
             guard let failure = check.failure.withLock({ $0 }) else { continue }
-            let isBusy: Bool = failure.status.map { $0 == 429 || $0 >= 500 } ?? false
-            if isBusy ? needsProof : isObstacle(failure), checksToken || failure.status != 401 {
+            if isObstacle(failure, checksToken: checksToken, needsProof: needsProof) {
                 return "\(endpoint): \(failure.summary)"
             }
         }
         return nil
     }
 
-    private static func isObstacle(_ failure: DialFailure) -> Bool {
+    /// The optimizer of Swift 6.3.1 crashes if this is part of its caller.
+    @inline(never)
+    private static func isObstacle(_ failure: DialFailure, checksToken: Bool, needsProof: Bool) -> Bool {
         guard let refusal = failure.refusal else { return true }
+        if refusal.status == 429 || refusal.status >= 500 { return needsProof }
+        if refusal.status == 401, !checksToken { return false }
         return refusal.reason != .tunnelEnded && ![409, 423].contains(refusal.status)
     }
 
