@@ -64,22 +64,28 @@ def is_one_cluster(kubernetes, token, size):
 
 
 def time_joining(kubernetes, token):
-    """When the first new pod is ready, and how much later the three nodes are one cluster.
+    """When the first new pod is ready, and for how long the three nodes then run without being one cluster.
 
+    Old pods drain for different times. The first new pod may join them, seconds before the last new one is created.
     A node can be a member some seconds before it is ready itself. That does no harm: it gets no requests until then.
     """
 
+    def new_pods():
+        return [pod for pod in servers(kubernetes) if "deletionTimestamp" not in pod["metadata"]]
+
     def have_met():
-        new = {admin_address(pod) for pod in servers(kubernetes) if "deletionTimestamp" not in pod["metadata"]}
+        new = set(map(admin_address, new_pods()))
         found = views(kubernetes, token)
         return len(new) == 3 and found and all(view == new for view in found.values())
 
     eventually(lambda: any(map(is_ready, servers(kubernetes))), 120, "a new pod is ready")
     first = time.time()
+    eventually(lambda: [pod["status"]["phase"] for pod in new_pods()] == ["Running"] * 3, 120, "three new pods run")
+    running = time.time()
     eventually(have_met, 60, "each ready node has all three as members")
-    joined = time.time() - first
+    joined = time.time() - running
     eventually(lambda: is_one_cluster(kubernetes, token, 3), 15, "all three are ready")
-    print(f"after the first ready pod: one cluster in {joined:.1f} s, all ready in {time.time() - first:.1f} s")
+    print(f"one cluster in {joined:.1f} s; all ready {time.time() - first:.1f} s after the first ready pod")
     return first, joined
 
 
