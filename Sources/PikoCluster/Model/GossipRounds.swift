@@ -200,7 +200,9 @@ extension Gossip {
     /// Connects to a node and requests everything that it knows.
     /// - Parameter namesUnreachable: avoids getting all their keys again, but reports nodes that may be dead.
     mutating func join(_ address: String, namesUnreachable: Bool = false) {
-        guard dialing[address] == nil, dialing.count < Limit.dials else { return }
+        // A cached DNS answer lists deleted pods. Their dials must not keep a starting node from a peer that it knows.
+        let limit = !isJoined && activeAddresses.contains(address) ? 2 * Limit.dials : Limit.dials
+        guard dialing[address] == nil, dialing.count < limit else { return }
         dialing[address] = now + Limit.dialTime
         let digest = namesUnreachable ? [ownDigest] + order.compactMap { members[$0]?.digestEntry } : fullDigest
         let state = pushesState(to: address) ? [ownDelta] : []

@@ -60,6 +60,20 @@ import Testing
         #expect(cluster.packetCount == before)
     }
 
+    @Test func dialsToDeadSeedsDoNotDelayTheJoinOfOneThatHasSpoken() {
+        let now = Deadline(uptime: .seconds(1))
+        let peer = GossipPeer(id: "peer", address: "10.0.0.9:8003")
+        let own = GossipPeer(id: "own", address: "10.0.0.8:8003")
+        let settings = GossipSettings(peer: own, proxyAddress: "own:8000", adminAddress: "own:8002")
+        var gossip = Gossip(settings, random: SeededRandomGenerator(seed: 1), now: now)
+        let dead = (1...3).map { "10.0.0.\($0):8003" }
+        _ = gossip.handle(.seeds(dead), now: now)
+        _ = gossip.handle(.message(.delta(from: peer, []), from: peer.address), now: now)
+
+        let directives = gossip.handle(.seeds(dead + [peer.address]), now: now)
+        #expect(directives.contains { if case .join(_, peer.address) = $0 { true } else { false } })
+    }
+
     @Test(arguments: 1...5 as ClosedRange<UInt64>) func lossAndRestartsLeaveNoGap(seed: UInt64) {
         var cluster = SimulatedCluster(4, seed: seed, network: .init(loss: 0.2, repeats: 0.1, delay: 1...40))
         cluster.startAll()
