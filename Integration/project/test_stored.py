@@ -109,6 +109,9 @@ def test_a_login_and_the_files_of_installed_services_are_read(piko, stored):
     folder = stored[0]
     home = folder / "home/.config/piko"
     home.mkdir(parents=True)
+    # Other tests may have the ports that the files name.
+    for file in (folder / "login", *(folder / "install").iterdir()):
+        file.write_text(re.sub(r"(localhost:|addr: )12\d{3}\b", lambda found: f"{found[1]}{free_port()}", file.read_text()))
     shutil.copy(folder / "login", home / "login")
     (home / "login").chmod(0o600)
     env = {"HOME": str(folder / "home"), "XDG_CONFIG_HOME": ""}
