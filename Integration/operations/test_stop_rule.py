@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # After SIGTERM, a server, an agent and a forward keep serving while they wait, and wait only for earlier work.
 
+import contextlib
 import random
 import signal
 import socket
@@ -8,6 +9,7 @@ import threading
 import time
 
 import pytest
+from harness.customer import Customer
 from harness.durations import timed
 from harness.piko import listening
 from harness.ports import free_port
@@ -122,6 +124,26 @@ def test_the_only_agent_restarts_without_losing_a_slow_post(piko, has_endless_re
         piko.agent("http", server, "web", service.addr)
         assert {response().status for response in responses} == {200}
         assert service.requests.qsize() == len(responses)
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the agent has only the settings of its file")
+@pytest.mark.tokenless("the agent has only the settings of its file")
+def test_a_drain_for_one_listener_does_not_use_up_the_queue_timeout_of_another(piko, service):
+    server, responses = piko.server("--proxy.queue-timeout", "3s"), []
+    with Service(raw=True, handler=echo) as database, contextlib.ExitStack() as pool:
+        listeners = [{"endpoint_id": "web", "addr": service.addr}, {"endpoint_id": "db", "addr": database.addr, "protocol": "tcp"}]
+        customer = Customer(piko, server.upstream_url, listeners, grace_period="12s").start(server)
+        forward = piko.forward(server, "db", "--grace-period", "1s")
+        pool.enter_context(session(forward.addr))
+        stop(customer.agent)
+        while customer.agent.running:
+            if server.listeners("db"):
+                pool.enter_context(Wire(connect(forward.addr))).send(b"query")
+            responses.append(in_background(lambda: fetch(server.proxy, "web", timeout=30)))
+            time.sleep(0.25)
+        customer.start(server)
+        assert {response().status for response in responses} == {200}
 
 
 def test_a_silent_later_session_ends_when_the_waiting_agent_is_killed(piko):

@@ -236,7 +236,10 @@ final class AgentLoop: EndingLoop {
     /// Stops accepting new streams; open streams continue.
     func drain() {
         isDraining = true
-        for listener in listeners { listener.drain() }
+        for listener in listeners {
+            listener.tunnels?.keepsDrainedTunnels = true
+            listener.drain()
+        }
     }
 
     /// The number of open streams, plus the idle tunnels on which a new stream may still arrive.

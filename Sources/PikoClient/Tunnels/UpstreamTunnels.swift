@@ -79,6 +79,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public var dialHealth: ServiceHealth = .healthy {
         didSet { if dialHealth != oldValue { tunnels.forEach(tellHealth) } }
     }
+    /// Whether drained tunnels stay open until `stop`. Their nodes then see that the process has not exited yet, and
+    /// do not count that time against the queue timeout.
+    package var keepsDrainedTunnels: Bool = false
+    /// The targets of a network listener that do not respond.
+    private var targets: [TargetDigest: TargetHealth] = [:]
     private var reportedHealth: ServiceHealth { health == .healthy ? dialHealth : health }
     private let loop: EventLoop
     /// Carries the tunnels; nil if each has a connection of its own.
@@ -548,7 +553,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func sessionIsServed(_ session: TunnelSession) {
         guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
         tunnels[index].isServed = true
-        session.close()
+        if !keepsDrainedTunnels || !tunnels[index].takesAnyNote { session.close() }
         if stage == .stopping { handler.tunnelsDidServe(self) }
     }
 
