@@ -526,3 +526,28 @@ def test_a_stream_reset_within_its_request_head_leaves_the_session_open(pair):  
     session.ping()
     assert not session.over and not session.violations
     session.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("idle", [0, 1.2, 2.4], ids=lambda seconds: f"{seconds} s after the last bytes")
+def test_a_pause_of_the_only_node_with_a_tunnel_repeats_a_get_at_most_once(pair, service, idle):  # noqa: F811
+    front, home = pair
+    gate, arrivals = threading.Event(), []
+
+    def hold(conn, head):
+        arrivals.append(head.target)
+        gate.wait(60)
+        conn.reply(200, b"late")
+
+    warm(front)
+    service.fresh(hold)
+    with Client(front.proxy, 30).request("web") as client:
+        eventually(lambda: arrivals)
+        time.sleep(idle)
+        home.signal(signal.SIGSTOP)
+        time.sleep(4.5)
+        home.signal(signal.SIGCONT)
+        time.sleep(2)
+        gate.set()
+        assert client.response().body == b"late"
+    assert len(arrivals) <= 2

@@ -265,7 +265,11 @@ extension UpstreamSearch {
 
         var outlook: FailedCandidates.Outlook = Self.isFinal(error) ? .final : .absent
         if error.cause == .restarting || isOfService && status?.isRestarting == true { outlook = .restarting }
-        if case .tunnel = attempt.candidate, attempt.candidate == silent?.candidate { outlook = .occupied }
+        if let silent, attempt.candidate == silent.candidate {
+            // A peer gets one more copy, because only the first one's connection may be dead.
+            let isSecondCopy = error == .lost && attempt.start != silent.start
+            if case .tunnel = attempt.candidate { outlook = .occupied } else if isSecondCopy { outlook = .occupied }
+        }
         if outlook == .final, isOfService, query.holder == nil, let agent = status?.agent {
             progress.recordFailure(of: agent)
         }
