@@ -5,18 +5,23 @@ import collections
 import concurrent.futures
 import contextlib
 import json
+import signal
 import threading
 import time
 
 import pytest
 from harness import builds, older
-from harness.piko import Piko
-from harness.process import PikoProcess
+from harness.customer import Customer
+from harness.piko import Piko, listening
+from harness.ports import free_port
+from harness.private import PrivateServer
+from harness.process import PikoProcess, Process
 from harness.usage import eventually
 from peer.client import Client, fetch
 from peer.server import FakeServer
 from support.dashboard import overview
 from support.health import Patient
+from support.routing import KEYS
 from support.sticky import Jar
 
 from .balancer import Balancer
@@ -248,3 +253,171 @@ def test_nodes_agents_and_forwards_of_0_5_0_prefer_the_primary(piko, mode):
 def test_a_standby_cannot_be_exclusive(piko):
     ended = piko.run("agent", "http", "web", "3000", "--standby", "--exclusive")
     assert ended.child.returncode == 1 and "--standby: expected false" in ended.log and "exclusive" in ended.log
+
+
+class Ingress:
+    """HAProxy or nginx in front of the agents' port."""
+
+    def __init__(self, piko, program, nodes):
+        self.piko, self.program, self.addr = piko, program, f"127.0.0.1:{free_port()}"
+        self.file = piko.directory / f"{program}.conf"
+        if program == "haproxy":
+            servers = "".join(f"  server n{number} {node.upstream}\n" for number, node in enumerate(nodes))
+            self.file.write_text(f"listen agents\n  mode http\n  bind {self.addr}\n  timeout connect 5s\n"
+                                 f"  timeout client 1h\n  timeout server 1h\n{servers}")
+        else:
+            servers = "".join(f"server {node.upstream};" for node in nodes)
+            folders = "".join(f"{kind}_temp_path {piko.directory};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+            self.file.write_text(
+                f"daemon off; master_process off; pid {piko.directory}/nginx.pid; events {{}} http {{ access_log off; {folders}"
+                f"upstream nodes {{ {servers} }} server {{ listen {self.addr}; location / {{ proxy_pass http://nodes;"
+                "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; } } }")
+        self.start()
+
+    def start(self):
+        words = ["-db", "-f"] if self.program == "haproxy" else ["-e", "stderr", "-c"]
+        self.process = Process([self.program, *words, self.file], self.piko.directory, self.program)
+        eventually(lambda: listening(self.addr))
+
+    def restart(self):
+        self.process.kill()
+        time.sleep(0.5)
+        self.start()
+
+
+class Pair:
+    """A primary and a standby that serve `web` with HTTP and `db` with TCP, and a forward at each node."""
+
+    def __init__(self, stack, piko, url, nodes, **settings):
+        self.nodes = nodes
+        self.agents = {}
+        for name in ("primary", "standby"):
+            shared = {"addr": stack.enter_context(Patient(name)).addr, "standby": name == "standby"}
+            listeners = [{"endpoint_id": "web", **shared}, {"endpoint_id": "db", "protocol": "tcp", **shared}]
+            self.agents[name] = Customer(piko, url, listeners, **{"grace_period": "1s", **settings}).start()
+        stack.callback(piko.stop)
+        self.forwards = [piko.forward(node, "db", "--grace-period", "1s") for node in nodes]
+        self.settle()
+
+    def settle(self):
+        wanted = 2 * min(2, len(self.nodes))
+        eventually(lambda: all(sum(node.listeners(name) for node in self.nodes) == wanted for name in ("web", "db")), 60)
+        eventually(lambda: self.answers_during(lambda: time.sleep(0.2)).keys() == {"primary"})
+
+    def answers_during(self, event, method="POST"):
+        """Sends a request or opens a session every 50 ms, from the start of the event until its end."""
+
+        def ask(number):
+            node = number // 2 % len(self.nodes)
+            addr = self.forwards[node].addr if number % 2 else self.nodes[node].proxy
+            answer = fetch(addr, "web", "/", method, body=b"", timeout=30)
+            return answer.body.decode() if answer.status == 200 else f"{answer.status} {answer.body}"
+
+        def keep_asking():
+            while not has_ended.is_set():
+                answers.append(clients.submit(ask, len(answers)))
+                time.sleep(0.05)
+
+        answers, has_ended = [], threading.Event()
+        with concurrent.futures.ThreadPoolExecutor(200) as clients:
+            asking = clients.submit(keep_asking)
+            # A process ends with the thread that has started it.
+            try:
+                event()
+            finally:
+                has_ended.set()
+            asking.result()
+            return collections.Counter(answer.result() for answer in answers)
+
+
+OWN_FLAGS = [pytest.mark.plain("the ingress has no certificate"), pytest.mark.tokenless("the agents' files have no token")]
+LONG = [pytest.mark.long, pytest.mark.timeout(900)]
+
+
+@pytest.mark.parametrize("program, size, restarts", [
+    pytest.param("haproxy", 3, 2, marks=OWN_FLAGS),
+    *(pytest.param(program, size, 30, marks=OWN_FLAGS + LONG) for program in ("haproxy", "nginx") for size in (1, 3)),
+])
+def test_a_restart_of_the_ingress_sends_nothing_to_the_standby(piko, program, size, restarts):
+    piko.servers(size, [*KEYS, "--grace-period", "1s"])
+    nodes = list(piko.processes)
+    with contextlib.ExitStack() as stack:
+        ingress = Ingress(piko, program, nodes)
+        stack.callback(lambda: ingress.process.kill())
+        pair = Pair(stack, piko, f"http://{ingress.addr}", nodes)
+        for _ in range(restarts):
+            # The standby is sure to return first.
+            primary = pair.agents["primary"].agent
+
+            def restart(primary=primary):
+                primary.signal(signal.SIGSTOP)
+                ingress.restart()
+                time.sleep(0.7)
+                primary.signal(signal.SIGCONT)
+                time.sleep(0.5)
+
+            assert pair.answers_during(restart, "GET").keys() == {"primary"}
+            pair.settle()
+
+        pair.agents["primary"].kill()
+        assert pair.answers_during(lambda: time.sleep(0.5)).keys() == {"standby"}
+
+
+@pytest.mark.parametrize("restarts", [pytest.param(1, marks=OWN_FLAGS), pytest.param(10, marks=OWN_FLAGS + LONG)])
+def test_a_restart_of_the_only_server_sends_nothing_to_the_standby(piko, restarts):
+    server = PrivateServer(piko, "server")
+    with contextlib.ExitStack() as stack:
+        pair = Pair(stack, piko, server.node.upstream_url, [server.node])
+        primary = pair.agents["primary"].agent
+        for _ in range(restarts):
+            primary.signal(signal.SIGSTOP)
+            server.node.checked = True
+            server.node.kill()
+            server.start()
+            pair.nodes = [server.node]
+            eventually(lambda: server.node.listeners("web") and server.node.listeners("db"))
+
+            def resume():
+                time.sleep(0.5)
+                primary.signal(signal.SIGCONT)
+
+            assert pair.answers_during(resume).keys() == {"primary"}
+            pair.settle()
+
+
+@pytest.mark.plain("the agents' files have no certificate")
+@pytest.mark.tokenless("the agents' files have no token")
+@pytest.mark.parametrize("queue", ["0s", "1s"])
+def test_a_request_goes_to_a_returning_standby_rather_than_fail(piko, queue):
+    entry, home = piko.servers(2, ["--proxy.queue-timeout", queue, "--grace-period", "1s"])
+    with contextlib.ExitStack() as stack:
+        ingress = Ingress(piko, "haproxy", [home])
+        stack.callback(lambda: ingress.process.kill())
+        pair = Pair(stack, piko, f"http://{ingress.addr}", [home], connect={"tunnels": 1})
+        pair.agents["primary"].kill()
+        ingress.restart()
+        eventually(lambda: home.listeners("web") == 1)
+        piko.spread(home, "web")
+        assert [fetch(node.proxy, "web", "/", "POST", body=b"").body for node in (entry, home)] == [b"standby"] * 2
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_pool_loses_nothing_while_its_primary_drains(piko, size):
+    entry, home = piko.servers(size)
+    with Patient("primary") as primary, Patient("standby") as standby:
+        agent = piko.agent("tcp", home, "db", primary.addr, "--grace-period", "1h")
+        piko.agent("tcp", entry, "db", standby.addr, "--standby", "--grace-period", "1s")
+        forward = piko.forward(home, "db", "--grace-period", "1s")
+        pool = [Client(forward.addr) for _ in range(8)]
+        assert {session.request("db").response().body for session in pool} == {b"primary"}
+
+        agent.signal(signal.SIGTERM)
+        eventually(lambda: fetch(forward.addr, "db").body == b"standby")
+        for index, old in enumerate(pool):
+            pool[index] = Client(forward.addr)
+            assert pool[index].request("db").response().body == b"standby"
+            old.close()
+        assert agent.wait(30) == 0
+        for session in pool:
+            with session:
+                assert session.request("db").response().body == b"standby"

@@ -7,11 +7,13 @@ import contextlib
 import json
 import queue
 import signal
+import socket
 import struct
 import time
 import urllib.parse
 
 import pytest
+from harness.blackhole import DETACH_FILTER, drop_packets, unresponsive
 from harness.customer import AS_ANN, AUTH, BEARER, Customer, is_served, mirror, unique
 from harness.dns import dns, with_hosts
 from harness.ports import free_port
@@ -230,3 +232,71 @@ def test_the_targets_can_be_a_yaml_list(piko):
         customer.start(node)
         served = [is_served(piko.forward(node, "acme", "--to", each.addr, *AS_ANN).addr) for each in (listed, other)]
         assert served == [True, False]
+
+
+class Sites:
+    """A primary and a standby, for which db.corp is another address. The primary is at `home`."""
+
+    def __init__(self, stack, piko, nodes, has_standby=True):
+        self.entry, self.home = piko.servers(nodes, AUTH)
+        self.name, port, other = unique("acme"), free_port(), free_port()
+        self.database, self.wiki = f"db.corp:{port}", f"db.corp:{other}"
+        self.services = {}
+        for site, host, node in [("primary", "127.0.0.2", self.home), ("standby", "127.0.0.3", self.entry)][:1 + has_standby]:
+            for number in (port, other):
+                greeter = Service(lambda conn, site=site: conn.send(site.encode()), raw=True, host=host, port=number)
+                self.services[site, number] = stack.enter_context(greeter)
+            hosts = piko.directory / f"{site}.hosts"
+            hosts.write_text(f"{host} db.corp\n")
+            [listener] = network(self.name, self.database, self.wiki, f"{host}:{port}", f"{host}:{other}")
+            listener |= {"standby": site == "standby", "timeout": "3s"}
+            Customer(piko, node.upstream_url, [listener], grace_period="1s").start(node, prefix=with_hosts(hosts))
+        self.socket = self.services["primary", port].listener
+
+    def greeting(self, target, node=None):
+        with dial(node or self.entry, self.name, target) as session:
+            return session.recv()
+
+    def problems(self):
+        return str(json.loads(self.entry.ask("/status/problems").body))
+
+
+@pytest.mark.namespaces
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_sessions_avoid_the_agent_whose_target_drops_packets_and_return_to_it(piko, nodes):
+    with contextlib.ExitStack() as stack:
+        sites = Sites(stack, piko, nodes)
+        for _ in range(2):
+            assert sites.greeting(sites.database) == b"primary"
+            drop_packets(sites.socket)
+            assert sites.greeting(sites.database) == b"standby"
+            eventually(lambda: f"target {sites.database} does not respond" in sites.problems())
+
+            # A dial through the primary would take 3 s.
+            start = time.monotonic()
+            assert {sites.greeting(sites.database, node) for node in (sites.entry, sites.home) * 5} == {b"standby"}
+            assert time.monotonic() - start < 15
+            assert sites.greeting(sites.wiki) == b"primary"
+
+            sites.socket.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+            eventually(lambda: sites.greeting(sites.database) == b"primary")
+            eventually(lambda: sites.database not in sites.problems())
+
+
+@pytest.mark.namespaces
+def test_an_only_agent_dials_for_each_session_although_its_target_has_timed_out(piko):
+    with contextlib.ExitStack() as stack:
+        sites = Sites(stack, piko, 2, has_standby=False)
+        drop_packets(sites.socket)
+        assert refusal(lambda: sites.greeting(sites.database))[0] == 502
+        sites.socket.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+        assert sites.greeting(sites.database) == b"primary"
+
+
+@pytest.mark.namespaces
+def test_one_lost_syn_moves_no_session_to_the_standby(piko):
+    with contextlib.ExitStack() as stack:
+        sites = Sites(stack, piko, 1)
+        with unresponsive(sites.socket, 0.5):
+            assert sites.greeting(sites.database) == b"primary"
+        assert sites.greeting(sites.database) == b"primary"

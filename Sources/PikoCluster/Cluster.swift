@@ -57,6 +57,7 @@ package final class Cluster: Sendable {
     private let departed = Mutex(RecentlyLostStickyAgents())
     private let requirement = Mutex(Requirement())
     private let hasUnfitPeers = Atomic(false)
+    private let hasReturningStandbys = Atomic(false)
     package let localID: String
     package let lookups = PeerLookups()
 
@@ -84,6 +85,7 @@ package final class Cluster: Sendable {
                 }
             }
             view.apply(change)
+            hasReturningStandbys.store(view.returningCount > 0, ordering: .relaxed)
             if !endpoints.isEmpty { onEndpoints(view, endpoints) }
         }
         switch change {
@@ -126,11 +128,13 @@ package final class Cluster: Sendable {
     /// Selects another node that has the endpoint, at random and weighted by its number of listeners; nil if there is
     /// none. Parameters as in ClusterView.
     package func select(
-        endpoint: String, preferring agents: [StickyAgentID] = [], excluding tried: [String],
-        using random: inout some RandomNumberGenerator
+        endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID] = [],
+        excluding tried: [String], using random: inout some RandomNumberGenerator
     ) -> NodeChoice? {
         let tried = excluded(tried, for: endpoint)
-        return view.withLock { $0.select(endpoint: endpoint, preferring: agents, excluding: tried, using: &random) }
+        return view.withLock {
+            $0.select(endpoint: endpoint, target: target, preferring: agents, excluding: tried, using: &random)
+        }
     }
 
     /// Selects these peers only if no other has the same rank.
@@ -156,6 +160,11 @@ package final class Cluster: Sendable {
         view.withLock { $0.remoteMarks(of: endpoint) }
     }
 
+    /// Whether an active peer has a standby of the endpoint that has just returned from an outage.
+    package func hasReturningStandby(at endpoint: String) -> Bool {
+        hasReturningStandbys.load(ordering: .relaxed) && remoteMarks(of: endpoint).contains(.returning)
+    }
+
     /// When the service of one of these agents was last announced; nil if that is long ago.
     package func lastSeen(_ agents: [StickyAgentID], at endpoint: String, now: Deadline) -> Deadline? {
         if view.withLock({ $0.hasService(of: agents, at: endpoint) }) { return now }
@@ -169,16 +178,16 @@ package final class Cluster: Sendable {
     }
 
     /// The rank of the nodes that `select` chooses from; nil if there is none.
-    package func rank(of endpoint: String, preferring agents: [StickyAgentID], excluding tried: [String])
-        -> UpstreamRank?
-    {
+    package func rank(
+        of endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID], excluding tried: [String]
+    ) -> UpstreamRank? {
         let tried = excluded(tried, for: endpoint)
-        return view.withLock { $0.rank(of: endpoint, preferring: agents, excluding: tried) }
+        return view.withLock { $0.rank(of: endpoint, target: target, preferring: agents, excluding: tried) }
     }
 
     /// nil if the node has no tunnel of the endpoint, or is not active.
-    package func status(of id: String, at endpoint: String) -> CandidateStatus? {
-        view.withLock { $0.status(of: id, at: endpoint) }
+    package func status(of id: String, at endpoint: String, target: TargetDigest? = nil) -> CandidateStatus? {
+        view.withLock { $0.status(of: id, at: endpoint, target: target) }
     }
 
     /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.

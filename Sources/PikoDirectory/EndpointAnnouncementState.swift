@@ -22,6 +22,8 @@ struct EndpointAnnouncementState: Sendable {
     var isServed = false
     /// When `isServed` last changed.
     var changedAt = WallTime.epoch
+    /// Since when the endpoint has had no healthy primary, as far as this node has seen; nil while it has one.
+    var primaryLostAt: WallTime?
     /// The last time that a node's tunnel count for the endpoint rose from zero.
     var lastArrival = WallTime.epoch
     /// When a node last announced a new agent, and the last two separate moments at which one lost an agent.
@@ -48,6 +50,11 @@ struct EndpointAnnouncementState: Sendable {
         if index == announcements.count { announcements.append(NodeAnnouncement(node: node)) }
         change(&announcements[index])
         if announcements[index].tunnels == 0, announcements[index].marks.isEmpty { announcements.remove(at: index) }
+    }
+
+    /// Nodes announce standbys and stopping agents as unhealthy, too.
+    func hasPrimary(peers: PeerMembershipTracker) -> Bool {
+        announcements.contains { $0.tunnels > 0 && !$0.marks.contains(.unhealthy) && peers.isActive($0.node) }
     }
 
     /// The state according to the agents' health reports; nil if no active node has a tunnel.

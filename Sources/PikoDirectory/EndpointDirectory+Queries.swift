@@ -66,6 +66,13 @@ extension EndpointDirectory {
         return max(drainedAt, restartedAt, closedAt) + timeout - now
     }
 
+    /// Whether a standby that returns now may have shared its outage with the primary. That is not so if the standby
+    /// had taken over before. A node that has just started cannot know.
+    package func expectsPrimary(of endpoint: String, now: WallTime) -> Bool {
+        guard let entry = entries[endpoint], let lost = entry.primaryLostAt else { return true }
+        return (entry.isServed ? now : entry.changedAt) - lost < Self.gossipDelay
+    }
+
     /// For how long since `start` the last agent of an offline endpoint was still connected, to finish its work. Its
     /// supervisor starts the next process only afterwards, so this time does not count against the queue timeout.
     package func drainTime(of endpoint: String, since start: WallTime, now: WallTime) -> TimeAmount {

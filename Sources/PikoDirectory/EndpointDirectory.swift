@@ -290,6 +290,7 @@ package struct EndpointDirectory: Sendable {
         guard var entry = entries[endpoint] else { return }
         agentJournal.record(endpoint)
         var status = entry.reportedStatus(peers: peers)
+        entry.primaryLostAt = entry.hasPrimary(peers: peers) ? nil : entry.primaryLostAt ?? now
 
         if entry.isServed != (status != nil) {
             entry.isServed.toggle()

@@ -19,6 +19,7 @@ final class NetworkListenerService: AgentService {
     private var open: [AuditSession: NetworkSession] = [:]
     /// There is no single service to monitor.
     var outages: OutageMonitor?
+    let targets: TargetMonitor
     private let log: Log
     /// The last failed dial; nil once that target has accepted a connection.
     private var lastFailure: (target: NetworkTarget, failure: DialFailure)?
@@ -34,14 +35,16 @@ final class NetworkListenerService: AgentService {
         self.openConnections = openConnections
         self.log = log
         self.loop = loop
+        targets = TargetMonitor(log: log, on: loop)
     }
 
     func configure(_ configuration: ListenerConfiguration) {
         let hasNewList = configuration.addr != self.configuration.addr
         self.configuration = configuration
+        if hasNewList { list = TargetAllowList(configuration.addr) }
+        targets.list = configuration.enabled ? list : nil
         guard hasNewList else { return }
 
-        list = TargetAllowList(configuration.addr)
         for (audited, session) in open where !session.isPermitted(by: list) {
             sessions.setAbortReason(audited, reason: ProxyError.notListed.text)
             session.abort()
@@ -83,6 +86,7 @@ final class NetworkListenerService: AgentService {
 
     fileprivate func didReach(_ target: NetworkTarget) {
         if lastFailure?.target == target { lastFailure = nil }
+        targets.didRespond(target)
     }
 
     fileprivate func didNotReach(_ target: NetworkTarget, _ error: EngineError, facts: DialFacts) {
@@ -106,7 +110,7 @@ final class NetworkListenerService: AgentService {
 
     func drain() {}
     func abortSessions() { for session in Array(open.values) { session.abort() } }
-    func end() {}
+    func end() { targets.stop() }
     /// Always 0, because the loop's `openConnections` counts the sessions.
     var count: Int { 0 }
 }
@@ -123,6 +127,7 @@ private final class NetworkSession: ConnectionHandler {
     private var resolver: Resolver?
     private var dialer: Dialer?
     private var timeout: Timer?
+    private var startedAt: Deadline = .distantPast
     private var relay: Relay?
 
     init(
@@ -140,6 +145,7 @@ private final class NetworkSession: ConnectionHandler {
     }
 
     func start(on loop: EventLoop) {
+        startedAt = loop.now
         timeout = Timer(on: loop) { [unowned self] in dialDidFail(.timeout, error: .timeout) }
         timeout?.arm(service.configuration.dialTimeout)
 
@@ -215,7 +221,14 @@ private final class NetworkSession: ConnectionHandler {
     private func dialDidFail(_ answer: TargetDialResult, error: EngineError) {
         let step: DialFacts.Step = addresses.isEmpty ? .dns : .tcp
         service.didNotReach(target, error, facts: dialer?.facts ?? DialFacts(step: step))
+        if answer == .refused { service.targets.didRespond(target) } else { reportIfSlow(hasTimedOut: true) }
         fail(answer, error: error.description)
+    }
+
+    /// After a quick failure, the node tries another agent soon enough. Call it before the session is refused.
+    private func reportIfSlow(hasTimedOut: Bool) {
+        guard let now = request?.stream.loop.now, now - startedAt >= RequestOutcomeCounters.minTimeout else { return }
+        service.targets.dialDidStall(target, hasTimedOut: hasTimedOut)
     }
 
     private func fail(_ answer: TargetDialResult, error: String) {
@@ -245,6 +258,7 @@ private final class NetworkSession: ConnectionHandler {
 
     func connectionDidClose(_ connection: Connection, error: EngineError?) {
         let cause: EngineError = error == .reset ? .abandoned : error ?? .closed
+        reportIfSlow(hasTimedOut: false)
         fail(.declined, error: cause.description)
     }
 }

@@ -390,6 +390,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                     sessionSecret: node.sessionSecret, token: TunnelTokenRenewal(accepted: tokenHash)))
             if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
+            for report in targets.values where node.takesAnyNote { session.note(code: report.code) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -415,6 +416,12 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func report(_ outage: ServiceOutageReport) {
         isServiceDown = outage != .ended
         for tunnel in tunnels where tunnel.takesOutages { tunnel.session.note(code: outage.code) }
+    }
+
+    /// Makes the nodes prefer other agents for a target, or ends that.
+    public func report(_ health: TargetHealth) {
+        targets[health.target] = health.state == .responds ? nil : health
+        for tunnel in tunnels where tunnel.takesAnyNote { tunnel.session.note(code: health.code) }
     }
 
     /// Passes an error on to the list of problems.

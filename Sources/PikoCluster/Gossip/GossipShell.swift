@@ -276,8 +276,9 @@ package final class GossipShell {
     package func setListeners(_ changes: [String: Int], marks: (String) -> Set<EndpointGossipAttribute> = { _ in [] }) {
         for (endpoint, count) in changes {
             let current = marks(endpoint)
-            // A packet can end after any key. Without the withdrawal, a peer would list the endpoint as offline.
-            if count == 0, !current.isEmpty { handle(.moreMarks(endpoint: endpoint, current)) }
+            // A packet can end after any key. Without the marks, a peer would take a standby for a primary, or list a
+            // withdrawn endpoint as offline.
+            if !current.isEmpty { handle(.moreMarks(endpoint: endpoint, current)) }
             handle(.listeners(endpoint: endpoint, count))
             handle(.marks(endpoint: endpoint, current))
         }

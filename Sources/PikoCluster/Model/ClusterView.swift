@@ -65,6 +65,8 @@ package struct ClusterView: Sendable {
     private var holders: [String: [String]] = [:]
     /// How many nodes have only ill services of an endpoint.
     private var illCount = 0
+    /// How many `.returning` marks there are.
+    private(set) var returningCount = 0
     /// The IDs of the nodes that are shutting down.
     private(set) var draining: Set<String> = []
     /// The peers that fail this node's probes. They come last among those of equal rank.
@@ -107,6 +109,7 @@ package struct ClusterView: Sendable {
 
     private mutating func count(_ mark: EndpointGossipAttribute, _ change: Int) {
         if mark == .unhealthy { illCount += change }
+        if mark == .returning { returningCount += change }
     }
 
     private mutating func set(_ id: String, _ endpoint: String, _ mark: EndpointGossipAttribute, _ isSet: Bool) {
@@ -188,26 +191,31 @@ package struct ClusterView: Sendable {
     }
 
     /// The rank of the nodes that `select` chooses from; nil if there is none.
-    func rank(of endpoint: String, preferring agents: [StickyAgentID], excluding tried: [String]) -> UpstreamRank? {
+    func rank(
+        of endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID], excluding tried: [String]
+    ) -> UpstreamRank? {
         holders[endpoint]?.lazy.filter { !tried.contains($0) && weight($0, endpoint) > 0 }
-            .map { rank($0, endpoint, agents) }.min()
+            .map { rank($0, endpoint, agents, target: target) }.min()
     }
 
     /// nil if `select` would not choose the node.
-    func status(of id: String, at endpoint: String) -> CandidateStatus? {
+    func status(of id: String, at endpoint: String, target: TargetDigest? = nil) -> CandidateStatus? {
         let tunnels = weight(id, endpoint)
-        return tunnels > 0 ? CandidateStatus(ofPeer: rank(id, endpoint, []), tunnels: tunnels) : nil
+        return tunnels > 0 ? CandidateStatus(ofPeer: rank(id, endpoint, [], target: target), tunnels: tunnels) : nil
     }
 
     /// The rank of a node's best tunnel. A draining node may stop before a new request has finished.
-    private func rank(_ id: String, _ endpoint: String, _ agents: [StickyAgentID]) -> UpstreamRank {
-        let own: UpstreamHealthTier = draining.contains(id) ? .stopping : .healthy
-        guard let marks = known[id]?.marks[endpoint] else { return UpstreamRank(own) }
+    private func rank(_ id: String, _ endpoint: String, _ agents: [StickyAgentID], target: TargetDigest? = nil)
+        -> UpstreamRank
+    {
+        let marks = known[id]?.marks[endpoint] ?? []
         var fitness: UpstreamHealthTier =
-            !marks.contains(.unhealthy) ? own : marks.contains(.draining) ? .stopping : .unhealthy
+            !marks.contains(.unhealthy) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
         if fitness == .stopping, marks.contains(.standby) {
-            fitness = own == .stopping || marks.contains(.stopping) ? .stoppingStandby : .standby
+            fitness = marks.contains(.stopping) ? .stoppingStandby : .standby
         }
+        for case .target(let digest, let tier) in marks where digest == target { fitness = max(fitness, tier) }
+        if draining.contains(id) { fitness = fitness.whileNodeStops }
 
         var best = UpstreamRank(fitness)
         for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
@@ -218,13 +226,13 @@ package struct ClusterView: Sendable {
     /// listeners. Returns nil if there is none. The other parameters are those of `remoteListeners`.
     /// - Parameter agents: those that the client remembers.
     func select(
-        endpoint: String, preferring agents: [StickyAgentID] = [], excluding tried: [String] = [],
-        using random: inout some RandomNumberGenerator
+        endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID] = [],
+        excluding tried: [String] = [], using random: inout some RandomNumberGenerator
     ) -> NodeChoice? {
         guard var ids = holders[endpoint] else { return nil }
-        if illCount > 0 || !draining.isEmpty || !agents.isEmpty {
-            let best = rank(of: endpoint, preferring: agents, excluding: tried)
-            ids.removeAll { rank($0, endpoint, agents) != best }
+        if illCount > 0 || !draining.isEmpty || !agents.isEmpty || target != nil {
+            let best = rank(of: endpoint, target: target, preferring: agents, excluding: tried)
+            ids.removeAll { rank($0, endpoint, agents, target: target) != best }
         }
         if !avoided.isEmpty {
             let others = ids.filter { !avoided.contains($0) && !tried.contains($0) }

@@ -298,7 +298,8 @@ final class ServerPhases: RequestPhases {
     }
 
     func loops(for client: ClientConnection) -> [Int] {
-        let filter = client.isTCP ? client.resolution.filter : TunnelFilter(.http)
+        var filter = client.isTCP ? client.resolution.filter : TunnelFilter(.http)
+        filter.target = client.request.tcp?.target.map(TargetDigest.init)
         return node?.registry.loops(of: client.endpoint, filter: filter) ?? []
     }
 

@@ -94,6 +94,8 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
     private(set) var isEndAnnounced = false
     let condition = ServiceHealthTracker()
+    /// nil unless the agent is a standby.
+    var standbyHold: StandbyHold?
     /// Whether the agent did not answer the last ping.
     private(set) var isSilent = false
     /// Whether it is silent only because its connection was closed.
@@ -180,6 +182,7 @@ final class ServerTunnel: TunnelSessionHandler {
             }
             if tcp != nil || !first.isEmpty { first.withUnsafeBytes { _ = stream.write($0, more: tcp == nil) } }
         }
+        if let target = tcp?.target { condition.recordSession(to: target) }
         requests += 1
         return stream
     }
@@ -304,7 +307,9 @@ final class ServerTunnel: TunnelSessionHandler {
         condition.onChange()
         if isSilent { resumables.abortAll() }
         guard stage != .retired else { return }
-        if isSilent { registry.retire(id) } else { open() }
+        guard !isSilent else { return registry.retire(id) }
+        standbyHold?.standbyDidReturn()
+        open()
     }
 
     private func open() {
@@ -313,7 +318,8 @@ final class ServerTunnel: TunnelSessionHandler {
             claim: agent.ownershipAttribute(for: endpoint),
             offers: ServiceAdvertisement.offers(for: service.speaks, allowed: permit.allowed), owner: owner,
             listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest, isStandby: agent.isStandby,
-            isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting)
+            isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting,
+            isReturning: standbyHold?.isActive == true, unresponsiveTargets: condition.unresponsiveTargets)
         if condition.health == .isSilent { registry.set(id, dialsTimeOut: true) }
         if condition.isStopping { registry.setStopping(id) }
     }
@@ -355,6 +361,10 @@ final class ServerTunnel: TunnelSessionHandler {
             if error.kind == .serviceDial { lastDialError = (EngineError(code: -Int32(error.number)), .now) }
             return condition.onError(error)
         }
+        if let report = TargetHealth(code: code) {
+            condition.update(target: report)
+            return registry.set(id, unresponsiveTargets: condition.unresponsiveTargets)
+        }
         if let reach = SecondNodeStatus(rawValue: code) { return condition.onReach(reach) }
         if openQuestions > 0, let lock = agent.lock?.decodeLock(forNoteCode: code) {
             openQuestions -= 1
@@ -372,6 +382,7 @@ final class ServerTunnel: TunnelSessionHandler {
         self.session = nil
         expiryWatch = nil
         denialTimer = nil
+        standbyHold = nil
         condition.reset()
         registry.leave(id)
         log.writeRateLimited(wasSentAway ? log.detail : .info, .upstreamDisconnected) {

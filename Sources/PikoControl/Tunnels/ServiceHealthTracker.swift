@@ -12,6 +12,11 @@ final class ServiceHealthTracker {
     private var avoidance: Timer?
     /// Armed while requests wait for the service to restart.
     private var restart: Timer?
+    /// The targets of a network listener whose dials time out.
+    private var targets: [TargetDigest: TargetHealth.State] = [:]
+    /// The targets of recent sessions, because a report has only a digest.
+    private var targetNames: [TargetDigest: NetworkTarget] = [:]
+    private static let maxTargetNames: Int = 256
     /// Called with what the agent reports about a restart.
     var onOutage: (ServiceOutageReport) -> Void = { _ in }
     var onError: (AgentError) -> Void = { _ in }
@@ -38,7 +43,27 @@ final class ServiceHealthTracker {
     }
 
     /// What is wrong with the service; nil if it is healthy, disabled or not checked yet.
-    var healthProblem: String? { [.healthy, .unchecked, .disabled].contains(health) ? nil : health.text }
+    var healthProblem: String? {
+        guard [.healthy, .unchecked, .disabled].contains(health) else { return health.text }
+        let down = targets.filter { $0.value == .unresponsive }.keys
+        let names = down.compactMap { targetNames[$0]?.description }.sorted()
+        guard let first = names.first else { return down.isEmpty ? nil : "one of its targets does not respond" }
+        let others = down.count > 1 ? ", and neither do \(down.count - 1) more" : ""
+        return "its target \(first) does not respond\(others)"
+    }
+
+    var unresponsiveTargets: Set<TargetDigest> { Set(targets.keys) }
+
+    func recordSession(to target: NetworkTarget) {
+        if targetNames.count >= Self.maxTargetNames { targetNames = targetNames.filter { targets[$0.key] != nil } }
+        targetNames[TargetDigest(target)] = target
+    }
+
+    func update(target report: TargetHealth) {
+        guard targets.count < UnresponsiveTargets.limit || targets[report.target] != nil else { return }
+        targets[report.target] = report.state == .responds ? nil : report.state
+        onChange()
+    }
 
     func update(outage: ServiceOutageReport, queueTimeout: TimeAmount, on loop: EventLoop) {
         hasOutage = outage != .ended
@@ -86,6 +111,7 @@ final class ServiceHealthTracker {
         avoidance = nil
         restart = nil
         health = .healthy
+        targets = [:]
         isStopping = false
         onChange()
     }

@@ -145,6 +145,11 @@ struct TunnelOpener {
         tunnel.service.digest = (tunnel.resumes ?? listener?.publicName).map { AgentDigest(publicName: $0.id) }
         if request.isUnchecked { tunnel.condition.update(health: .unchecked) }
         tunnel.service.proxyProtocol = request.proxyProtocol
+        if request.isStandby {
+            let hasLostTunnel = !request.visited.allSatisfy(request.connected.contains)
+            tunnel.standbyHold = StandbyHold(
+                of: tunnelID, at: tunnel.endpoint, isReturning: hasLostTunnel, node: server.node, on: server.loop)
+        }
         if request.renewsToken, agent.grant != nil {
             tunnel.onRenewal = { [unowned server] in server.acceptAgent($0, renewing: $1) }
         }

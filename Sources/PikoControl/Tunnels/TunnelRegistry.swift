@@ -125,13 +125,15 @@ public final class TunnelRegistry: Sendable {
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
         listener: String? = nil, digest: AgentDigest? = nil, isStandby: Bool = false, isUnhealthy: Bool = false,
-        isRestarting: Bool = false
+        isRestarting: Bool = false, isReturning: Bool = false, unresponsiveTargets: Set<TargetDigest> = []
     ) {
         change { state in
             state.table.add(
                 id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner,
                 listener: listener, digest: digest, isStandby: isStandby)
             if isUnhealthy { _ = state.table.set(id, isUnhealthy: true, isRestarting: isRestarting) }
+            if isReturning { _ = state.table.set(id, isReturning: true) }
+            if !unresponsiveTargets.isEmpty { _ = state.table.set(id, unresponsiveTargets: unresponsiveTargets) }
             return endpoint
         }
     }
@@ -142,6 +144,16 @@ public final class TunnelRegistry: Sendable {
     }
 
     func set(_ id: TunnelID, dialsTimeOut: Bool) { state.withLock { $0.table.set(id, dialsTimeOut: dialsTimeOut) } }
+
+    func set(_ id: TunnelID, unresponsiveTargets targets: Set<TargetDigest>) {
+        change { $0.table.set(id, unresponsiveTargets: targets) }
+    }
+
+    func set(_ id: TunnelID, isReturning: Bool) { change { $0.table.set(id, isReturning: isReturning) } }
+
+    func hasReturningStandby(at endpoint: String) -> Bool {
+        hasUnfit && state.withLock { $0.table.hasReturningStandby(at: endpoint) }
+    }
 
     func status(of id: TunnelID) -> CandidateStatus? { state.withLock { $0.table.status(of: id) } }
 

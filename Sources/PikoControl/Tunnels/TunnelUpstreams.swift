@@ -181,7 +181,8 @@ extension TunnelUpstreams: UpstreamCandidates {
 
     func selectPeer(for query: UpstreamQuery, excluding peers: [String]) -> NodeChoice? {
         node.cluster.select(
-            endpoint: query.endpoint, preferring: query.stickyAgents, excluding: addingUnfit(to: peers), using: &random)
+            endpoint: query.endpoint, target: query.filter.target, preferring: query.stickyAgents,
+            excluding: addingUnfit(to: peers), using: &random)
     }
 
     /// Adds the peers whose certificate, or ours, is not trusted.
@@ -195,7 +196,9 @@ extension TunnelUpstreams: UpstreamCandidates {
     }
 
     func rankOfPeers(for query: UpstreamQuery, excluding peers: [String]) -> UpstreamRank? {
-        node.cluster.rank(of: query.endpoint, preferring: query.stickyAgents, excluding: addingUnfit(to: peers))
+        node.cluster.rank(
+            of: query.endpoint, target: query.filter.target, preferring: query.stickyAgents,
+            excluding: addingUnfit(to: peers))
     }
 
     func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool {
@@ -209,7 +212,8 @@ extension TunnelUpstreams: UpstreamCandidates {
     func status(ofTunnel tunnel: TunnelID) -> CandidateStatus? { node.registry.status(of: tunnel) }
 
     func status(ofPeer peer: String, for query: UpstreamQuery) -> CandidateStatus? {
-        otherNodes.unfitNodes.contains(peer) ? nil : node.cluster.status(of: peer, at: query.endpoint)
+        guard !otherNodes.unfitNodes.contains(peer) else { return nil }
+        return node.cluster.status(of: peer, at: query.endpoint, target: query.filter.target)
     }
 
     func protocolMismatch(for query: UpstreamQuery) -> ProxyError? {
@@ -232,6 +236,10 @@ extension TunnelUpstreams: UpstreamCandidates {
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
         let now = WallTime.now
         return node.directory.read { $0.drainTime(of: query.endpoint, since: now - time, now: now) }
+    }
+
+    func hasReturningStandby(for query: UpstreamQuery) -> Bool {
+        node.registry.hasReturningStandby(at: query.endpoint) || node.cluster.hasReturningStandby(at: query.endpoint)
     }
 
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? {

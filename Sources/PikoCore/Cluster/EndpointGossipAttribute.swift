@@ -13,6 +13,10 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
     case draining
     /// Set together with `unhealthy` and `draining`, which older nodes rank second: only standbys are healthy.
     case standby
+    /// A standby has just returned from an outage, and the primary may be about to follow.
+    case returning
+    /// For this target of a network listener, the node's best tunnel has a lower tier than for others.
+    case target(TargetDigest, UpstreamHealthTier)
     /// This sticky agent is connected to the node, and its service is healthy.
     case agent(StickyAgentID)
     /// Set together with `agent`, if that agent is a standby.
@@ -45,6 +49,10 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
             self = .draining
         } else if text == "standby" {
             self = .standby
+        } else if text == "returning" {
+            self = .returning
+        } else if text.hasPrefix("target-"), let mark = Self.parseTarget(text.dropFirst(7)) {
+            self = mark
         } else if text.hasPrefix("standby-"), let agent = StickyAgentID(text.dropFirst(8)) {
             self = .standbyAgent(agent)
         } else if text.hasPrefix("process-"), let agent = AgentFingerprint(text: text.dropFirst(8)) {
@@ -72,12 +80,24 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         }
     }
 
+    private static let tierNames: [UpstreamHealthTier: String] = [
+        .standby: "standby", .stopping: "stopping", .stoppingStandby: "stopping_standby", .unhealthy: "ill",
+    ]
+
+    private static func parseTarget(_ text: Substring) -> Self? {
+        let parts = text.split(separator: "-")
+        guard parts.count == 2, let digest = UInt32(parts[0], radix: 16),
+            let tier = tierNames.first(where: { $0.value == parts[1] })?.key
+        else { return nil }
+        return .target(TargetDigest(value: digest), tier)
+    }
+
     /// The attributes from which peers read the tier of a node's best tunnel.
     static func marks(announcing tier: UpstreamHealthTier) -> [Self] {
         switch tier {
-        case .healthy: []
+        case .healthy, .onStoppingNode: []
         case .stopping: [.unhealthy, .draining]
-        case .standby, .stoppingStandby: [.unhealthy, .draining, .standby]
+        case .standby, .standbyOnStoppingNode, .stoppingStandby: [.unhealthy, .draining, .standby]
         case .unhealthy: [.unhealthy]
         }
     }
@@ -100,6 +120,8 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         case .stopping: "stopping"
         case .draining: "draining"
         case .standby: "standby"
+        case .returning: "returning"
+        case .target(let target, let tier): "target-\(String(target.value, radix: 16))-\(Self.tierNames[tier] ?? "")"
         case .standbyAgent(let agent): "standby-\(agent)"
         case .agent(let agent): "agent-\(agent)"
         case .listener(let id): "listener-\(id)"

@@ -17,6 +17,8 @@ public struct TunnelFilter: Equatable, Sendable {
     let isStrict: Bool
     /// If set, HTTP requests do not get the tunnels of TCP services, for this reason.
     private var exclusion: TCPExclusionReason?
+    /// What the client wants of a network listener. Agents that cannot reach it are selected last.
+    public var target: TargetDigest?
 
     public init(_ speaks: ServiceProtocol, isStrict: Bool = false) {
         self.speaks = speaks

@@ -4,14 +4,27 @@
 /// How suitable a service is for a new client, the best first.
 public enum UpstreamHealthTier: Comparable, Sendable {
     case healthy
-    /// The service is healthy, but its agent or its node is shutting down.
-    case stopping
+    /// The service is healthy, but its node is shutting down. Sessions then resume on another node.
+    case onStoppingNode
     /// The service is healthy, and its agent serves only if no other can.
     case standby
-    /// A standby that is shutting down, or whose node is.
+    case standbyOnStoppingNode
+    /// The service is healthy, but its agent is shutting down, and will cut the sessions that it gets now.
+    case stopping
     case stoppingStandby
     /// The service fails its health check, or has not passed its first one.
     case unhealthy
+
+    var isStandby: Bool { self == .standby || self == .standbyOnStoppingNode || self == .stoppingStandby }
+
+    /// The tier of such a tunnel while its node is shutting down.
+    public var whileNodeStops: Self {
+        switch self {
+        case .healthy: .onStoppingNode
+        case .standby: .standbyOnStoppingNode
+        default: self
+        }
+    }
 }
 
 /// The priority of an upstream for one request. The request goes to one of the upstreams with the lowest rank.

@@ -37,6 +37,8 @@ public struct UpstreamTable: Sendable {
         var isRestarting = false
         var isStopping = false
         var dialsTimeOut = false
+        var isReturning = false
+        var unresponsiveTargets: Set<TargetDigest> = []
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
 
@@ -46,14 +48,20 @@ public struct UpstreamTable: Sendable {
             return isStopping ? .stopping : .healthy
         }
 
-        func rank(for agents: [StickyAgentID]) -> UpstreamRank {
-            UpstreamRank(fitness, agent: agent, preferred: agents)
+        var isUnfit: Bool { fitness != .healthy || !unresponsiveTargets.isEmpty }
+
+        func fitness(for target: TargetDigest?) -> UpstreamHealthTier {
+            target.map(unresponsiveTargets.contains) == true ? .unhealthy : fitness
+        }
+
+        func rank(for agents: [StickyAgentID], target: TargetDigest?) -> UpstreamRank {
+            UpstreamRank(fitness(for: target), agent: agent, preferred: agents)
         }
     }
 
     private var endpoints: [String: [Tunnel]] = [:]
     private var owners: [TunnelID: String] = [:]
-    /// The number of tunnels whose services are unhealthy, or whose agents are standbys or wait to stop.
+    /// The number of tunnels whose services or targets are unhealthy, or whose agents are standbys or wait to stop.
     public private(set) var unfitCount = 0
 
     /// When a connection has served requests before, a tunnel on its own event loop is preferred as long as it is fewer
@@ -100,9 +108,26 @@ public struct UpstreamTable: Sendable {
 
     public mutating func set(_ id: TunnelID, dialsTimeOut: Bool) { _ = change(id) { $0.dialsTimeOut = dialsTimeOut } }
 
+    /// - Returns: the endpoint; nil if the tunnel is not in the table.
+    public mutating func set(_ id: TunnelID, unresponsiveTargets targets: Set<TargetDigest>) -> String? {
+        change(id) { $0.unresponsiveTargets = targets }
+    }
+
+    /// Notes whether a standby has just returned from an outage, so that its primary may be about to follow.
+    /// - Returns: the endpoint; nil if the tunnel is not in the table.
+    public mutating func set(_ id: TunnelID, isReturning: Bool) -> String? {
+        change(id) { $0.isReturning = isReturning }
+    }
+
+    public func hasReturningStandby(at endpoint: String) -> Bool {
+        endpoints[endpoint]?.contains(where: \.isReturning) ?? false
+    }
+
+    private subscript(id: TunnelID) -> Tunnel? { owners[id].flatMap { endpoints[$0] }?.first { $0.id == id } }
+
     /// nil if the tunnel is not in the table.
     public func status(of id: TunnelID) -> CandidateStatus? {
-        guard let tunnel = owners[id].flatMap({ endpoints[$0] })?.first(where: { $0.id == id }) else { return nil }
+        guard let tunnel = self[id] else { return nil }
         return CandidateStatus(
             fitness: tunnel.fitness, isRestarting: tunnel.isRestarting, dialsTimeOut: tunnel.dialsTimeOut,
             agent: tunnel.digest)
@@ -126,21 +151,19 @@ public struct UpstreamTable: Sendable {
         guard let endpoint = owners[id], let list = endpoints.index(forKey: endpoint),
             let index = endpoints.values[list].firstIndex(where: { $0.id == id })
         else { return nil }
-        if endpoints.values[list][index].fitness != .healthy { unfitCount -= 1 }
+        if endpoints.values[list][index].isUnfit { unfitCount -= 1 }
         body(&endpoints.values[list][index])
-        if endpoints.values[list][index].fitness != .healthy { unfitCount += 1 }
+        if endpoints.values[list][index].isUnfit { unfitCount += 1 }
         return endpoint
     }
 
     /// Whether the tunnel is in the table, and its agent does not wait to stop.
-    public func isStaying(_ id: TunnelID) -> Bool {
-        owners[id].flatMap { endpoints[$0] }?.contains { $0.id == id && !$0.isStopping } ?? false
-    }
+    public func isStaying(_ id: TunnelID) -> Bool { self[id]?.isStopping == false }
 
     /// Removes a tunnel. Returns false if it is not in the table.
     @discardableResult
     public mutating func remove(_ id: TunnelID) -> Bool {
-        if let status = status(of: id), status.fitness != .healthy { unfitCount -= 1 }
+        if self[id]?.isUnfit == true { unfitCount -= 1 }
         guard let endpoint = owners.removeValue(forKey: id) else { return false }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
@@ -161,7 +184,8 @@ public struct UpstreamTable: Sendable {
         var tried = tried
         if unfitCount > 0 || !agents.isEmpty {
             let best = rank(of: endpoint, filter: filter, preferring: agents, excluding: tried)
-            tried += endpoints.values[index].lazy.filter { $0.rank(for: agents) != best }.map(\.id)
+            let others = endpoints.values[index].lazy.filter { $0.rank(for: agents, target: filter.target) != best }
+            tried += others.map(\.id)
         }
         return Self.select(
             among: &endpoints.values[index], preferredLoop: preferredLoop, isBound, filter, excluding: tried)
@@ -176,8 +200,9 @@ public struct UpstreamTable: Sendable {
     public func loops(of endpoint: String, filter: TunnelFilter = .init(.http)) -> [Int] {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let filter = Self.narrow(filter, tunnels, excluding: [])
-        let best = unfitCount == 0 ? .healthy : tunnels.lazy.filter { filter.admits($0.service) }.map(\.fitness).min()
-        let fit = tunnels.lazy.filter { filter.admits($0.service) && $0.fitness == best }
+        let admitted = tunnels.lazy.filter { filter.admits($0.service) }
+        let best = unfitCount == 0 ? .healthy : admitted.map { $0.fitness(for: filter.target) }.min()
+        let fit = admitted.filter { $0.fitness(for: filter.target) == best }
         return fit.prefix(LoopList.longest).map(\.id.loop)
     }
 
@@ -188,7 +213,7 @@ public struct UpstreamTable: Sendable {
         guard let tunnels = endpoints[endpoint] else { return nil }
         let filter = Self.narrow(filter, tunnels, excluding: tried)
         return tunnels.lazy.filter { !tried.contains($0.id) && filter.admits($0.service) }
-            .map { $0.rank(for: agents) }.min()
+            .map { $0.rank(for: agents, target: filter.target) }.min()
     }
 
     /// HTTP requests leave out the TCP services of an endpoint that has others.
@@ -243,6 +268,11 @@ public struct UpstreamTable: Sendable {
         if let listener = listenerMark(of: endpoint) { marks.insert(listener) }
         for tunnel in tunnels where tunnel.isStandby && !tunnel.isUnhealthy {
             if let agent = tunnel.agent { marks.insert(.standbyAgent(agent)) }
+        }
+        if tunnels.contains(where: \.isReturning) { marks.insert(.returning) }
+        for target in Set(tunnels.flatMap(\.unresponsiveTargets)) {
+            let tier = tunnels.map { $0.fitness(for: target) }.min() ?? .unhealthy
+            if tier != best { marks.insert(.target(target, tier)) }
         }
 
         return marks.union(EndpointGossipAttribute.marks(announcing: best))

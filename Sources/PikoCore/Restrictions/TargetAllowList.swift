@@ -67,6 +67,13 @@ public struct TargetAllowList: Sendable {
     /// addresses.
     public func permits(_ target: NetworkTarget) -> Bool { permits(host: target.host, port: target.port) }
 
+    /// Whether an entry has exactly this host and port.
+    public func names(_ target: NetworkTarget) -> Bool {
+        entries.contains {
+            if case .exact(target.host) = $0.hosts { $0.ports == target.port...target.port } else { false }
+        }
+    }
+
     private func permits(host: NetworkTarget.Host, port: UInt16) -> Bool {
         entries.contains { $0.ports.contains(port) && $0.matches(host) }
     }

@@ -87,6 +87,8 @@ public protocol UpstreamCandidates: AnyObject {
     func reconnectWindow(for query: UpstreamQuery) -> TimeAmount
     /// For how much of the last `time` the endpoint had only an agent that was finishing its work.
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount
+    /// Whether a standby of the endpoint, on any node, has just returned from an outage.
+    func hasReturningStandby(for query: UpstreamQuery) -> Bool
     /// When the service of the client's sticky agent was last announced; nil if that is long ago.
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline?
 }

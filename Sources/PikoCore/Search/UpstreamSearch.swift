@@ -230,6 +230,11 @@ extension UpstreamSearch {
         if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
             return .wait(until: end)
         }
+        if candidates.hasReturningStandby(for: query),
+            let action = awaitPrimary(for: query, among: candidates, now: now)
+        {
+            return action
+        }
 
         repeat {
             if let action = select(for: query, among: candidates, now: now) { return action }
@@ -348,10 +353,37 @@ extension UpstreamSearch {
         if query.isFromPeer {
             let canGoOn = query.isBuffered ? !progress.isLastResort : mayForward(query)
             if here.fitness == .unhealthy { return canGoOn && there.fitness != .unhealthy }
-            return canGoOn && here.fitness >= .standby && !here.isSticky && there.fitness < .standby
+            guard canGoOn, !here.isSticky else { return false }
+            // Older nodes rank a stopping agent above a standby.
+            if here.fitness == .stopping { return query.isBuffered && there.fitness.isStandby && there < here }
+            return here.fitness.isStandby && there.fitness < .standby
         }
         guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
         return candidates.isTurnOfPeers(for: query, excluding: excludedTunnels, and: excludedPeers(for: query))
+    }
+
+    /// A standby has just returned from an outage that the primary may have shared, so a request that only a standby
+    /// could take waits for the primary. Returns nil if it goes on, which it does at the end of the queue timeout.
+    private mutating func awaitPrimary(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action? {
+        guard query.holder == nil, progress.waited < candidates.queueTimeout, !failed.hasListed(.final) else {
+            return nil
+        }
+
+        while failed.readmitNextDue(now: now) {}
+        let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels)
+        let there = mayForward(query) ? candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query)) : nil
+        guard let best = [here, there].compactMap(\.self).min(), best.fitness.isStandby, !best.isSticky else {
+            return nil
+        }
+
+        var time = timeLeft(for: query, among: candidates)
+        // The entry node waits instead, unless it cannot send the body again.
+        guard time > .zero else { return query.isBuffered ? .fail(.restarting) : nil }
+        if avoidsTrail(of: query) { time = min(time, Self.trailTimeout - waitedHere) }
+        state = .waiting(since: now)
+        return .wait(until: min(now + time, failed.nextRetry))
     }
 
     /// Another service would take a sticky client over for good, so the client waits a moment for its own.

@@ -23,6 +23,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case auditPath = "audit_path_bytes"
     case callerName = "caller_name_bytes"
     case udpAddresses = "udp_service_addresses"
+    case unresponsiveTargets = "unresponsive_targets"
     case loggedHeaders = "logged_headers"
     case lostTimeout = "lost_timeout_seconds"
     case kubernetesEvents = "kubernetes_events"
@@ -43,6 +44,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .auditPath: 512
         case .callerName: 255
         case .udpAddresses: 16
+        case .unresponsiveTargets: 32
         case .lostTimeout: 600
         case .kubernetesEvents, .tenantTokens: 100
         }
@@ -69,6 +71,7 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .auditPath: "the audit log has the beginning of the path"
         case .callerName: "the audit log has the beginning of the name"
         case .udpAddresses: "further addresses of the service are not tried"
+        case .unresponsiveTargets: "sessions for further targets wait for the dial timeout before they fail over"
         case .loggedHeaders: "further headers are not logged"
         case .lostTimeout: "the node closes a silent tunnel before connect.lost_timeout"
         case .kubernetesEvents: "further warnings get no Kubernetes Event"

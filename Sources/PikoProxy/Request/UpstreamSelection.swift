@@ -51,7 +51,10 @@ extension ClientConnection {
         query.isBuffered = request.exchange.isBuffered
         if request.localOnly, !request.trail.isEmpty { query.trail = request.trail }
         if !request.stickyAgents.isEmpty { query.stickyAgents = request.stickyAgents }
-        if let tcp = request.tcp { query.holder = tcp.holder }
+        if let tcp = request.tcp {
+            query.holder = tcp.holder
+            query.filter.target = tcp.target.map(TargetDigest.init)
+        }
         return query
     }
 

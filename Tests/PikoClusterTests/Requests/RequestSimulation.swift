@@ -8,6 +8,7 @@
 
 final class RequestSimulation {
     static let queueTimeout: UInt64 = 10_000
+    static let standbyHold: UInt64 = 3_000
     static let dialTimeout: UInt64 = 10_000
     static let peerDialTimeout: UInt64 = 1_000
     /// Time in which gossip spreads a change, even on the worst of the simulated networks.
@@ -22,6 +23,7 @@ final class RequestSimulation {
     var agents: [SimulatedAgent] = []
     var requests: [SimulatedRequest] = []
     var unfinished = 0
+    private(set) var ingressDownUntil: UInt64 = 0
     var lastSession: UInt64 = 0
     private var partitions: [(time: Range<UInt64>, side: Set<Int>)] = []
     private var events: [UInt64: [() -> Void]] = [:]
@@ -110,6 +112,12 @@ final class RequestSimulation {
         after(duration) { [self] in cluster.thaw(index) }
     }
 
+    /// Closes all tunnels. Agents cannot connect meanwhile, and redial at random times.
+    func restartIngress(for duration: UInt64) {
+        ingressDownUntil = now + duration
+        for agent in agents { for tunnel in agent.openTunnels { tunnel.close() } }
+    }
+
     func areConnected(_ one: Int, _ other: Int, during time: Range<UInt64>? = nil) -> Bool {
         !partitions.contains {
             $0.time.overlaps(time ?? now..<now + 1) && $0.side.contains(one) != $0.side.contains(other)
@@ -158,7 +166,7 @@ final class RequestSimulation {
     /// Whether all nodes on the request's way have had time to learn of a primary that worked throughout.
     private func hadPrimary(_ request: SimulatedRequest, until end: UInt64, among agents: [SimulatedAgent]) -> Bool {
         let time = request.start - Self.settlingTime..<end + 1
-        let primaries = agents.filter { !$0.isStandby && $0.mayServe(request) && $0.outages.isEmpty }
+        let primaries = agents.filter { !$0.isStandby && !$0.isStopping && $0.mayServe(request) && $0.outages.isEmpty }
         return primaries.flatMap(\.tunnels).contains { tunnel in
             tunnel.worked(during: time) && !request.passedNodes.contains(tunnel.home)
                 && request.trace.allSatisfy {
@@ -237,14 +245,17 @@ final class SimulatedNode {
         // Gossip has a loop of its own.
         simulation.after(5) { [self] in
             guard isUp, simulation.unfinished > 0 else { return }
-            simulation.cluster.set(index, endpoint, table.listenerCount(endpoint))
+            let count = table.listenerCount(endpoint)
+            if count == 0 { simulation.cluster.set(index, endpoint, 0) }
             // A set of several marks has another order in each process, so a seed would not repeat the run.
             let marks = table.marks(of: endpoint)
-            for mark in [EndpointGossipAttribute.unhealthy, .draining, .standby] {
+            for mark in [EndpointGossipAttribute.unhealthy, .draining, .standby, .stopping, .returning] {
                 let others = announced[endpoint, default: []].subtracting([mark])
                 announced[endpoint] = others.union(marks.intersection([mark]))
                 simulation.cluster.hand(index, .marks(endpoint: endpoint, announced[endpoint] ?? []))
             }
+            simulation.cluster.set(index, endpoint, count)
+            simulation.cluster.hand(index, .announce)
         }
     }
 
@@ -325,6 +336,10 @@ extension SimulatedNode: UpstreamCandidates {
 
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
         directory.drainTime(of: query.endpoint, since: simulation.wallTime - time, now: simulation.wallTime)
+    }
+
+    func hasReturningStandby(for query: UpstreamQuery) -> Bool {
+        table.hasReturningStandby(at: query.endpoint) || view.remoteMarks(of: query.endpoint).contains(.returning)
     }
 
     func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? { nil }

@@ -14,6 +14,9 @@ final class SimulatedAgent {
     let speaks: ServiceProtocol
     var allowsClients = true
     var isStandby = false
+    private(set) var isStopping = false
+    /// Whether its process has lost a tunnel.
+    fileprivate var isReturning = false
     /// The nodes that it dials. Behind a load balancer (nil), it has tunnels to any two.
     var homes: [Int]?
     /// Including the closed ones.
@@ -55,6 +58,8 @@ final class SimulatedAgent {
         guard process == nil else { return self }
         process = AgentDigest(value: UInt32(truncatingIfNeeded: simulation.random.next()))
         tracker = OutageTracker()
+        isStopping = false
+        isReturning = false
         isServiceDown = false
         failing = nil
         // Other clients have used the service.
@@ -68,7 +73,16 @@ final class SimulatedAgent {
         for tunnel in openTunnels { tunnel.close() }
     }
 
+    /// It serves until it is killed.
+    func announceStop() {
+        isStopping = true
+        for tunnel in openTunnels { tunnel.transmit { tunnel.publish() } }
+    }
+
     func connect() {
+        guard simulation.now >= simulation.ingressDownUntil else {
+            return simulation.after(simulation.number(1...1500)) { self.connect() }
+        }
         let wanted = homes?.count ?? min(2, simulation.nodes.count)
         while process != nil, openTunnels.count < wanted {
             let taken = openTunnels.map(\.home)
@@ -135,6 +149,7 @@ final class SimulatedTunnel {
     private var dialHealth = ServiceHealth.healthy
     private var hasOutage = false
     private var restartEnd: UInt64 = 0
+    private var holdEnd: UInt64 = 0
 
     init(of agent: SimulatedAgent, to node: SimulatedNode) {
         simulation = agent.simulation
@@ -151,6 +166,15 @@ final class SimulatedTunnel {
         identity.revocableNames = [PrincipalName(agent.name)]
         identity.tokenIDs = ["token-\(agent.name)"]
         node.directory.handle(.tunnelOpened(id, endpoint: agent.endpoint, agent: identity), now: simulation.wallTime)
+        if agent.isReturning { holdIfStandby() }
+    }
+
+    /// The counterpart of `StandbyHold`.
+    private func holdIfStandby() {
+        guard agent.isStandby, node?.directory.expectsPrimary(of: agent.endpoint, now: simulation.wallTime) == true
+        else { return }
+        holdEnd = simulation.now + RequestSimulation.standbyHold
+        simulation.at(holdEnd) { self.publish() }
     }
 
     var isRestarting: Bool { simulation.now < restartEnd }
@@ -188,6 +212,7 @@ final class SimulatedTunnel {
         }
         simulation.after(duration) { [self] in
             isSilent = false
+            holdIfStandby()
             publish()
         }
     }
@@ -195,6 +220,7 @@ final class SimulatedTunnel {
     func close() {
         guard isOpen else { return }
         isOpen = false
+        agent.isReturning = true
         lifetime = lifetime.lowerBound..<simulation.now
         for hop in node?.hops ?? [] { hop.tunnelDidClose(self) }
         // It leaves the table one loop iteration after its streams have ended.
@@ -202,7 +228,7 @@ final class SimulatedTunnel {
         simulation.after(simulation.number(50...1000)) { self.agent.connect() }
     }
 
-    private func publish() {
+    fileprivate func publish() {
         guard let node, node.isUp else { return }
         if !isOpen { node.tunnels[id] = nil }
         if isOpen, !isSilent {
@@ -213,6 +239,8 @@ final class SimulatedTunnel {
             }
             _ = node.table.set(id, isUnhealthy: dialHealth != .healthy || hasOutage, isRestarting: isRestarting)
             node.table.set(id, dialsTimeOut: dialHealth == .isSilent)
+            _ = node.table.set(id, isReturning: simulation.now < holdEnd)
+            if agent.isStopping { _ = node.table.setStopping(id) }
         } else {
             node.table.remove(id)
         }

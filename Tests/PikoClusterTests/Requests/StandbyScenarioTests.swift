@@ -32,6 +32,71 @@ import Testing
         }
     }
 
+    private func startBothAgents(in simulation: RequestSimulation) -> SimulatedAgent {
+        let primary = SimulatedAgent(in: simulation).start()
+        let standby = SimulatedAgent(in: simulation)
+        standby.isStandby = true
+        standby.start()
+        return primary
+    }
+
+    private func addRequests(to simulation: RequestSimulation, during time: Range<UInt64>) {
+        for (step, start) in stride(from: time.lowerBound, to: time.upperBound, by: 50).enumerated() {
+            SimulatedRequest(kinds[step % 2], via: step % simulation.nodes.count, at: start, in: simulation)
+        }
+    }
+
+    @Test(arguments: [1, 3]) func restartsOfTheIngressSendNothingToTheStandby(nodes: Int) {
+        for seed: UInt64 in 1...6 {
+            let simulation = RequestSimulation(nodes: nodes, loops: 16, seed: seed)
+            _ = startBothAgents(in: simulation)
+            for start: UInt64 in [8_000, 14_000] {
+                simulation.at(start) { simulation.restartIngress(for: 500) }
+                addRequests(to: simulation, during: start + 10..<start + 2_500)
+            }
+
+            #expect(simulation.run() == [])
+            #expect(simulation.requests.allSatisfy { $0.outcome == .served })
+            #expect(simulation.requests.filter(simulation.usedStandby).map(\.description) == [])
+        }
+    }
+
+    /// - Parameter outage: after the longer one, the first requests have less than the hold left to wait.
+    @Test(arguments: [500, 8_000] as [UInt64]) func aPrimaryThatDiesWithTheIngressFailsNoRequest(outage: UInt64) {
+        let simulation = RequestSimulation(nodes: 3)
+        let primary = startBothAgents(in: simulation)
+        simulation.at(8_000) {
+            simulation.restartIngress(for: outage)
+            primary.kill()
+        }
+        addRequests(to: simulation, during: 8_010..<10_000)
+
+        #expect(simulation.run() == [])
+        #expect(simulation.requests.allSatisfy { $0.outcome == .served && simulation.usedStandby($0) })
+    }
+
+    @Test func aStandbyThatHadTakenOverServesAsSoonAsItReturns() {
+        let simulation = RequestSimulation(nodes: 3)
+        let primary = startBothAgents(in: simulation)
+        simulation.at(5_000) { primary.kill() }
+        simulation.at(12_000) { simulation.restartIngress(for: 500) }
+        addRequests(to: simulation, during: 14_100..<15_000)
+
+        #expect(simulation.run() == [])
+        #expect(simulation.requests.allSatisfy { $0.outcome == .served && $0.duration < 1_000 })
+    }
+
+    @Test(arguments: [1, 3]) func aStoppingPrimaryRanksBelowTheStandby(nodes: Int) {
+        let simulation = RequestSimulation(nodes: nodes)
+        let primary = startBothAgents(in: simulation)
+        simulation.at(8_000) { primary.announceStop() }
+        // Until gossip has spread the stop, a request is like one that came just before it.
+        addRequests(to: simulation, during: 9_000..<11_000)
+
+        #expect(simulation.run() == [])
+        #expect(simulation.requests.allSatisfy { $0.outcome == .served && simulation.usedStandby($0) })
+    }
+
     /// Node 0 has no tunnel, node 1 has only the primary's, and node 2 has only the standby's.
     @Test(arguments: [false, true]) func theStandbyServesOnlyDuringAnOutage(isOfService: Bool) {
         let simulation = RequestSimulation(nodes: 3)
