@@ -14,7 +14,7 @@ extension AgentHandshake {
     }
 
     /// What an agent has in common with its replacement.
-    fileprivate var identity: String {
+    var identity: String {
         WebSocketHandshake.accept(for: "piko identity \(isUDP)\n\(tenantAndSubject)") ?? ""
     }
 
