@@ -83,8 +83,7 @@ final class ServiceEventPublisher {
 extension ServiceWatchState.ServiceWarning {
     /// The name of the Event. All agents derive the same one, so that replicas do not create duplicates.
     var id: String {
-        let about = "\(service.metadata.uid ?? "") \(text)"
-        let hash = about.utf8.reduce(0xCBF2_9CE4_8422_2325 as UInt64) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 }
+        let hash = StableHash.fnv1a64("\(service.metadata.uid ?? "") \(text)")
         return "\(service.metadata.name).\(String(hash, radix: 16))"
     }
 

@@ -402,11 +402,5 @@ private struct StableHasher {
         }
     }
 
-    /// Mixes the number in with the output function of SplitMix64.
-    mutating func add(_ number: UInt64) {
-        value = (value ^ number) &+ 0x9E37_79B9_7F4A_7C15
-        value = (value ^ (value >> 30)) &* 0xBF58_476D_1CE4_E5B9
-        value = (value ^ (value >> 27)) &* 0x94D0_49BB_1331_11EB
-        value ^= value >> 31
-    }
+    mutating func add(_ number: UInt64) { value = StableHash.mix((value ^ number) &+ 0x9E37_79B9_7F4A_7C15) }
 }

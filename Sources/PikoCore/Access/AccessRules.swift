@@ -126,11 +126,7 @@ public struct AccessRules: Sendable {
         var groups: Set<String> = []
         for case .group(let name) in admitted { groups.insert(name) }
         self.groups = groups
-
-        // Use FNV-1a instead of `Hasher`, so that all nodes compute the same digest.
-        groupsDigest = groups.sorted().joined(separator: "\n").utf8.reduce(2_166_136_261) {
-            ($0 ^ UInt32($1)) &* 16_777_619
-        }
+        groupsDigest = StableHash.fnv1a32(groups.sorted().joined(separator: "\n"))
     }
 
     /// The rules for clients: `access`, or without it `proxy.auth` for all endpoints.

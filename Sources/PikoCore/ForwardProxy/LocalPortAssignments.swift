@@ -77,9 +77,7 @@ public struct LocalPortAssignments: Equatable, Sendable {
     /// The ports that the route may get, in order of preference: those that it had before, then those that were never
     /// used. The latter start at a hash of the route, so most routes get the same port again if the file is lost.
     public func candidatePorts(for route: EndpointNetworkTarget, in range: ClosedRange<UInt16>) -> [UInt16] {
-        let hash = "\(route.endpoint) \(route.target)".utf8.reduce(UInt32(2_166_136_261)) {
-            ($0 ^ UInt32($1)) &* 16_777_619
-        }
+        let hash = StableHash.fnv1a32("\(route.endpoint) \(route.target)")
         let start = range.lowerBound + UInt16(hash % UInt32(range.count))
         let all = Array(start...range.upperBound) + Array(range.lowerBound..<start)
         return assignedPorts(of: route) + all.filter { entries[$0] == nil }
