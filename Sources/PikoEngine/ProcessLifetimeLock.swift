@@ -13,7 +13,7 @@ public enum ProcessLifetimeLock {
 
         // Send only a digest, because the server need not learn the boot id or the host name.
         let machine = String(decoding: text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }, as: UTF8.self)
-        guard let scope = WebSocketHandshake.accept(for: "piko lock \(machine)") else { return nil }
+        guard let scope = PeerDigest.of(machine, for: "lock") else { return nil }
 
         for _ in 0..<8 {
             let number = UInt32.random(in: AgentLivenessLock.numbers)

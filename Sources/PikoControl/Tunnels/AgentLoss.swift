@@ -14,9 +14,7 @@ extension AgentHandshake {
     }
 
     /// What an agent has in common with its replacement.
-    var identity: String {
-        WebSocketHandshake.accept(for: "piko identity \(isUDP)\n\(tenantAndSubject)") ?? ""
-    }
+    var identity: String { PeerDigest.of("\(isUDP)\n\(tenantAndSubject)", for: "identity") ?? "" }
 
     fileprivate var fingerprint: AgentFingerprint? { processID.map { AgentFingerprint(id: $0) } }
 }
@@ -24,8 +22,7 @@ extension AgentHandshake {
 extension AgentLivenessLock {
     /// Scopes the file lock that an agent reports to its tenant and subject, so that other agents cannot refer to it.
     init?(_ stated: AgentLivenessLock, of agent: AgentHandshake) {
-        let text = "piko scope \(stated.scope)\n\(agent.tenantAndSubject)"
-        guard let scope = WebSocketHandshake.accept(for: text) else { return nil }
+        guard let scope = PeerDigest.of("\(stated.scope)\n\(agent.tenantAndSubject)", for: "scope") else { return nil }
         self.init(scope: scope, number: stated.number)
     }
 }

@@ -11,7 +11,7 @@ extension AgentHandshake {
     /// Digests of the agent's credential and process. If agents need no tokens, all have the same credential.
     fileprivate var owner: AgentOwnerDigest {
         func digest(_ text: String) -> String {
-            let digest = WebSocketHandshake.accept(for: "piko owner \(text)") ?? ""
+            let digest = PeerDigest.of(text, for: "owner") ?? ""
             return String(digest.filter { $0.isLetter || $0.isNumber }.prefix(20))
         }
         // An agent can name any tenant, but only that tenant's keys verify its token.

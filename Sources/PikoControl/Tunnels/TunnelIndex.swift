@@ -217,7 +217,7 @@ extension ClusterListenerID {
     /// Identifies the agent in the cookies of sticky sessions.
     /// - Parameter service: the agent's id for its service. Older agents all send 1.
     func stickyAgentID(service: String) -> StickyAgentID? {
-        func digest(_ text: String) -> String { WebSocketHandshake.accept(for: "piko mark \(text)") ?? "" }
+        func digest(_ text: String) -> String { PeerDigest.of(text, for: "mark") ?? "" }
         let service = service.utf8.count > 1 ? service : id
         return StickyAgentID(process: digest(id), route: digest(endpoint), service: digest(service))
     }
@@ -225,6 +225,6 @@ extension ClusterListenerID {
     /// The name that forwards send to continue their connections. It is a digest of the id, because another agent that
     /// knows the id could replace the listener's tunnel. Only public names leave this node.
     var publicName: ClusterListenerID? {
-        WebSocketHandshake.accept(for: "piko listener \(id)").map { ClusterListenerID(id: $0, endpoint: endpoint) }
+        PeerDigest.of(id, for: "listener").map { ClusterListenerID(id: $0, endpoint: endpoint) }
     }
 }
