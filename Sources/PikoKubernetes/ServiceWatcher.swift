@@ -20,8 +20,6 @@ final class ServiceWatcher: ListenerSource {
     private static let watchTime = 300
     /// Timeout of a list request.
     private static let listTime: TimeAmount = .seconds(30)
-    /// Time before the next request after a failure.
-    private static let backoff: (first: TimeAmount, max: TimeAmount) = (.milliseconds(500), .seconds(10))
     /// Maximum size of a watch event. Longer ones are discarded, because the API server cannot store an object of this
     /// size.
     private static let maxLineBytes = 8 << 20
@@ -43,7 +41,7 @@ final class ServiceWatcher: ListenerSource {
     private var timer: Timer?
     /// The incomplete last line of the watch response.
     private var line: [UInt8] = []
-    private var retryDelay = backoff.first
+    private var backoff = Backoff(from: .milliseconds(500), to: .seconds(10))
     /// When the last request was sent, by the loop's clock.
     private var requestedAt: Deadline = .distantPast
     private var lastFailure = ""
@@ -122,7 +120,7 @@ final class ServiceWatcher: ListenerSource {
             }
 
             watch.apply(list)
-            retryDelay = Self.backoff.first
+            backoff.reset()
             lastFailure = ""
             publishListenersAndWarnings()
             sendListOrWatchRequest()
@@ -138,10 +136,10 @@ final class ServiceWatcher: ListenerSource {
             return reply.status == 410 ? scheduleNextRequest() : handleErrorResponse(reply)
         }
 
-        if loop.now - requestedAt > Self.backoff.max { retryDelay = Self.backoff.first }
+        if loop.now - requestedAt > backoff.maximum { backoff.reset() }
         // Kubernetes deletes old Events, so publish the warnings again if their Events have expired.
         publishListenersAndWarnings()
-        if case .failure(let failure) = result, retryDelay > Self.backoff.first {
+        if case .failure(let failure) = result, backoff.hasGrown {
             return retryAfterFailure(failure.reason)
         }
         scheduleNextRequest()
@@ -170,7 +168,7 @@ final class ServiceWatcher: ListenerSource {
 
         publishListenersAndWarnings()
         if watch.hasList {
-            retryDelay = Self.backoff.first
+            backoff.reset()
             lastFailure = ""
         } else {
             exchange?.cancel()
@@ -199,10 +197,7 @@ final class ServiceWatcher: ListenerSource {
         scheduleNextRequest()
     }
 
-    private func scheduleNextRequest() {
-        timer?.arm(.random(in: retryDelay / 2...retryDelay))
-        retryDelay = min(retryDelay * 2, Self.backoff.max)
-    }
+    private func scheduleNextRequest() { timer?.arm(backoff.nextWithEqualJitter(.random(in: 0...1))) }
 
     /// Records why the piko server refuses this endpoint. A nil reason means that it accepts it again.
     func setRefusal(of endpoint: String, reason: String?) {

@@ -11,12 +11,10 @@ import Synchronization
 /// grows exponentially. Then, for a few minutes, lanes may use half of the connections that the proxy had accepted. The
 /// rest stays free for tunnels, because a tunnel cannot evict the lanes of another process.
 struct LaneThrottle {
-    private static let firstPause: TimeAmount = .seconds(5)
-    private static let maxPause: TimeAmount = .minutes(5)
     /// How long the halved limit applies after a pause. Another refusal in this time doubles the pause.
     private static let limitDuration: TimeAmount = .minutes(5)
 
-    private var pause = LaneThrottle.firstPause
+    private var pauses = Backoff(from: .seconds(5), to: .minutes(5))
     private var pausedUntil: Deadline = .distantPast
     private var limitedUntil: Deadline = .distantPast
     /// The lanes that the proxy had accepted at the last refusal.
@@ -25,8 +23,8 @@ struct LaneThrottle {
     /// A proxy has refused a connection while this many lanes were open. The caller closes them.
     mutating func recordRefusal(openLanes open: Int, now: Deadline) {
         guard now >= pausedUntil else { return }
-        pause = now < limitedUntil ? min(pause * 2, Self.maxPause) : Self.firstPause
-        pausedUntil = now + pause
+        if now >= limitedUntil { pauses.reset() }
+        pausedUntil = now + pauses.next(1)
         limitedUntil = pausedUntil + Self.limitDuration
         accepted = open
     }

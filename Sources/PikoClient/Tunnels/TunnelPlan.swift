@@ -105,7 +105,7 @@ struct TunnelPlan: Sendable {
     private var nodes = 1
     private var backoff = Backoff()
     private var rotated = 0
-    private var lookLimit = TunnelPlan.firstLook
+    private var looks = Backoff(from: TunnelPlan.firstLook, to: TunnelPlan.longestLook)
     private var hurriesUntil: Deadline = .distantPast
     private var isDialling = false
     private var dialAt: Deadline?
@@ -170,7 +170,7 @@ struct TunnelPlan: Sendable {
         tunnels.append(tunnel)
         if node.id != nil { nodes = node.nodes }
         rotated = 0
-        lookLimit = Self.firstLook
+        looks.reset()
     }
 
     private mutating func toldToGo(_ number: UInt32, _ nodeLeaves: Bool, _ now: Deadline) {
@@ -265,7 +265,7 @@ struct TunnelPlan: Sendable {
         if isDialling { return }
         switch need {
         case .none: dialAt = nil
-        case .look: dialAt = dialAt ?? now + look(random)
+        case .look: dialAt = dialAt ?? now + looks.nextWithEqualJitter(random)
         case .tunnel: dialAt = min(dialAt ?? .distantFuture, now + delay(after: event, now, random))
         }
     }
@@ -286,11 +286,6 @@ struct TunnelPlan: Sendable {
         return [next.map { .wait($0 - now) } ?? .rest]
     }
 
-    private mutating func look(_ random: Double) -> TimeAmount {
-        defer { lookLimit = min(lookLimit * 2, Self.longestLook) }
-        return lookLimit / 2 + (lookLimit / 2).scaled(by: random)
-    }
-
     private mutating func delay(after event: Event, _ now: Deadline, _ random: Double) -> TimeAmount {
         let isUrgent = servingCount == 0
         if case .alreadyConnected = event, !isUrgent { return rotate(random) }
@@ -302,7 +297,7 @@ struct TunnelPlan: Sendable {
     private var hurryCeiling: TimeAmount { nodes <= 1 && count(.leaving) > 0 ? Self.loneCeiling : Self.hurryCeiling }
 
     private mutating func rotate(_ random: Double) -> TimeAmount {
-        var ceiling = min(Self.rotationFloor * (1 << min(rotated, 8)), Self.rotationCeiling)
+        var ceiling = Backoff(from: Self.rotationFloor, to: Self.rotationCeiling).delay(afterRetries: rotated)
         for _ in stride(from: Self.rotations, through: rotated, by: 1) { ceiling += ceiling / 2 }
         guard ceiling < Self.stickyCeiling else { return Self.stickyCeiling.scaled(by: random) }
 

@@ -38,7 +38,6 @@ struct FailedCandidates: Sendable {
         var excludedUntil: Deadline?
     }
 
-    private static let firstBackoff: TimeAmount = .milliseconds(100)
     static let maxBackoff: TimeAmount = .seconds(2)
 
     private(set) var entries: [Entry] = []
@@ -65,7 +64,7 @@ struct FailedCandidates: Sendable {
         let index = entries.firstIndex { $0.candidate == candidate } ?? entries.count
         if index == entries.count { entries.append(Entry(candidate: candidate, outlook: outlook)) }
 
-        let backoff = min(Self.firstBackoff * (1 << UInt64(min(entries[index].failures, 8))), Self.maxBackoff)
+        let backoff = Backoff(to: Self.maxBackoff).delay(afterRetries: entries[index].failures)
         entries[index].outlook = outlook
         entries[index].status = status
         entries[index].failures += 1

@@ -145,7 +145,7 @@ final class DeviceTokenSource: CredentialSource {
     private var spareSecret: String?
     /// When the device last got a token; nil if it has not got one since this process started.
     private var renewedAt: Deadline?
-    private var backoff: TimeAmount = .seconds(1)
+    private var backoff = Backoff(from: .seconds(1))
     /// The earliest time at which a refused tunnel may cause another token request.
     private var nextRequest: Deadline = .distantPast
     private var reported: Set<String> = []
@@ -460,7 +460,7 @@ final class DeviceTokenSource: CredentialSource {
             return enrolOrRenewIfDue()
         }
 
-        backoff = .seconds(1)
+        backoff.reset()
         reported = []
         renewedAt = loop.now
         needsEarlyRenewal = false
@@ -521,7 +521,7 @@ final class DeviceTokenSource: CredentialSource {
         }
 
         if let ownToken { publishIdentity(of: ownToken) }
-        timer?.arm(.random(in: backoff / 2...backoff))
-        backoff = min(backoff * 2, isFirst ? Self.maxBackoff : Self.interval)
+        backoff.maximum = isFirst ? Self.maxBackoff : Self.interval
+        timer?.arm(backoff.nextWithEqualJitter(.random(in: 0...1)))
     }
 }

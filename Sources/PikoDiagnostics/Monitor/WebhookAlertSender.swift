@@ -17,8 +17,6 @@ final class WebhookAlertSender {
     /// The alerts that were delivered, by problem name.
     private static let kind = TableKind(text: "told")
     private static let timeout: TimeAmount = .seconds(10)
-    /// The delay before the first retry of a failed delivery, and the maximum of the exponential backoff.
-    private static let backoff = (first: TimeAmount.seconds(5), max: TimeAmount.minutes(10))
     private static let maxQueued = 100
     /// Time for which the table remembers a problem that is no longer listed.
     private static let memory: TimeAmount = .days(7)
@@ -39,7 +37,7 @@ final class WebhookAlertSender {
     private var unconfirmedAt = Deadline.distantPast
     private var exchange: HTTPClient?
     private var nextTry = Deadline.distantPast
-    private var retryDelay = backoff.first
+    private var backoff = Backoff(from: .seconds(5), to: .minutes(10))
 
     init(host: any ServerFeatureContext, node: NodeDiagnosticsSource) {
         self.host = host
@@ -191,9 +189,9 @@ final class WebhookAlertSender {
 
     /// - Parameter delay: the receiver's `Retry-After`; nil uses the backoff.
     private func scheduleRetry(after delay: TimeAmount?, failure: String) {
-        let wait = delay ?? retryDelay
+        let ownDelay = backoff.next(1)
+        let wait = delay ?? ownDelay
         nextTry = now + wait
-        retryDelay = min(retryDelay * 2, Self.backoff.max)
         log.warn("notify.url was not reached") {
             $0.add("error", failure)
             $0.add("next_try_seconds", wait.wholeSeconds)
@@ -208,7 +206,7 @@ final class WebhookAlertSender {
 
     private func clearDeliveryFailure() {
         nextTry = .distantPast
-        retryDelay = Self.backoff.first
+        backoff.reset()
         host.reports.remove(.webhookFailed, key: "")
     }
 }

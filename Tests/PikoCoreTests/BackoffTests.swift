@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: MIT
 // How long agents wait between retries. No clock and no random generator: the randomness is passed in.
 
-import PikoCore
 import TestSupport
 import Testing
 
-@testable import PikoClient
+@testable import PikoCore
 
 @Suite struct BackoffTests {
     @Test("backoff: the maximum wait doubles from 100 ms to 15 s and stays there")
@@ -28,6 +27,14 @@ import Testing
         #expect(backoff.next(1) == 200)
         #expect(backoff.next(1, atMost: 300) == 300)
         #expect(backoff.next(1) == 800)
+    }
+
+    @Test("backoff: with equal jitter a wait is at least half of the maximum")
+    func ownBounds() {
+        var backoff = Backoff(from: 500, to: 3000)
+        #expect([0, 1, 0.5, 0, 1].map { backoff.nextWithEqualJitter($0) } == [250, 1000, 1500, 1500, 3000])
+        backoff.reset()
+        #expect([0, 2, 3, .max].map(backoff.delay(afterRetries:)) == [500, 2000, 3000, 3000])
     }
 
     @Test("backoff: after a success the next wait is short again")
