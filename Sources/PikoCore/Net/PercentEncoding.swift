@@ -3,10 +3,12 @@
 
 /// Percent-encodes the bytes that are not allowed in a path segment, and decodes them.
 public enum PercentEncoding {
-    public static func pathSegment(_ text: String) -> String {
+    public static func pathSegment(_ text: String) -> String { encode(text, keeping: isUnreserved) }
+
+    static func encode(_ text: String, keeping isKept: (UInt8) -> Bool) -> String {
         var out: [UInt8] = []
         for byte in text.utf8 {
-            if isUnreserved(byte) {
+            if isKept(byte) {
                 out.append(byte)
             } else {
                 out += [UInt8(ascii: "%"), Hex.uppercaseDigit(byte >> 4), Hex.uppercaseDigit(byte & 15)]

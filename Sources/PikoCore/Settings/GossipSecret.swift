@@ -27,14 +27,7 @@ public struct GossipSecret: Hashable, Sendable, CustomStringConvertible {
     public var text: String { Hex.encode(bytes) }
 
     private static func hex(_ text: [UInt8]) -> [UInt8]? {
-        let digits = text.compactMap { byte in
-            switch byte {
-            case 0x30...0x39: byte - 0x30
-            case 0x41...0x46: byte - 0x41 + 10
-            case 0x61...0x66: byte - 0x61 + 10
-            default: nil
-            }
-        }
+        let digits = text.compactMap(PercentEncoding.value)
         guard digits.count == text.count else { return nil }
         return stride(from: 0, to: digits.count, by: 2).map { digits[$0] << 4 | digits[$0 + 1] }
     }
