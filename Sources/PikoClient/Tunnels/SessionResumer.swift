@@ -14,14 +14,6 @@ import PikoEngine
 /// delayed dial that would displace a newer one. If resuming takes long, the listener also dials a new tunnel for new
 /// streams.
 final class SessionResumer {
-    /// Why the tunnels on the session's connection need a replacement.
-    enum ReplacementReason {
-        /// The connection is cut or silent. It may recover before the replacement opens.
-        case interrupted
-        /// The resumed connection is relayed by another node, on which a second tunnel may already depend.
-        case indirect
-    }
-
     /// The node that holds the session, and the secret that permits resuming it.
     struct TargetNode {
         let id: String?
@@ -34,9 +26,9 @@ final class SessionResumer {
     private let node: TargetNode
     private let queue: DialQueue?
     private var ticket: DialQueue.Ticket?
-    private let listener: () -> UpstreamTunnels?
-    private let replace: (ReplacementReason) -> Void
-    private let willResend: () -> Void
+    private let listeners: () -> [UpstreamTunnels]
+    /// Whether another node relays the resumed connection. A second tunnel may already depend on that node.
+    private(set) var isIndirect = false
     private var plan: ResumeDialScheduler
     private var dial: WebSocketDial?
     private var timer: Timer?
@@ -47,17 +39,14 @@ final class SessionResumer {
 
     /// - Parameters:
     ///   - queue: where the dials of a session without streams wait; nil: they start at once.
-    ///   - listener: returns any listener with a tunnel on this connection; nil if none is left.
+    ///   - listeners: returns those that may have a tunnel on this connection.
     init(
-        of session: TunnelSession, to node: TargetNode, queue: DialQueue?, listener: @escaping () -> UpstreamTunnels?,
-        replace: @escaping (ReplacementReason) -> Void, willResend: @escaping () -> Void
+        of session: TunnelSession, to node: TargetNode, queue: DialQueue?, listeners: @escaping () -> [UpstreamTunnels]
     ) {
         self.session = session
         self.node = node
         self.queue = queue
-        self.listener = listener
-        self.replace = replace
-        self.willResend = willResend
+        self.listeners = listeners
         plan = ResumeDialScheduler(roundTrip: .milliseconds(session.roundTrip / 1_000_000))
     }
 
@@ -85,7 +74,7 @@ final class SessionResumer {
             switch directive {
             case .dial(let attempt, let timeout): enqueueDial(attempt, timeout: timeout)
             case .cancelDial: cancelDial()
-            case .replace: replace(.interrupted)
+            case .replace: for listener in listeners() { listener.replaceTunnels(on: session, isIndirect: false) }
             case .giveUp: session.abort()
             }
         }
@@ -112,11 +101,11 @@ final class SessionResumer {
 
     private func startDial(_ attempt: UInt32, timeout: TimeAmount) {
         if let resumedAt = exchange(&resumedAt, with: nil) {
-            listener()?.settings.server.segmentClamp.didStall(afterResumption: session.loop.now - resumedAt)
+            listeners().first?.settings.server.segmentClamp.didStall(afterResumption: session.loop.now - resumedAt)
         }
 
         // The token file may be half written. If the error persists, the dial of the replacement tunnel reports it.
-        guard var request = try? listener()?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
+        guard var request = try? listeners().first?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
             releaseDialTicket()
             return handle(.failed(.other))
         }
@@ -137,18 +126,20 @@ final class SessionResumer {
         switch result {
         case .success(let socket) where answer.confirmsResumption:
             // First, because a resumed session looks as if its old connection had recovered.
-            listener()?.confirmSegmentClamp()
+            listeners().first?.confirmSegmentClamp()
             guard session.resume(on: socket) else { return }
             resumedAt = session.loop.now
-            willResend()
+            for listener in listeners() { listener.abortDisabledTunnels(on: session) }
             handle(.connected)
-            if answer.via != nil { replace(.indirect) }
+            guard answer.via != nil else { return }
+            isIndirect = true
+            for listener in listeners() { listener.replaceTunnels(on: session, isIndirect: true) }
         case .success(let socket):
             socket.abort()  // an older node has mistaken the dial for a new shared connection
             handle(.failed(.otherNode))
         case .failure(let failure):
             if failure.isRefusalByProxy { ProxyRefusalMonitor.record() }
-            listener()?.settings.server.segmentClamp.dialDidFail(failure)
+            listeners().first?.settings.server.segmentClamp.dialDidFail(failure)
             handle(.failed(ResumeDialScheduler.DialFailureKind(failure)))
         }
     }

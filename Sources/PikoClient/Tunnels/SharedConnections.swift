@@ -15,7 +15,7 @@ public final class SharedConnections {
         private var isSilent = false
         private(set) var isGoingAway = false
         /// It was resumed through another node.
-        private(set) var isIndirect = false
+        var isIndirect: Bool { resumer?.isIndirect == true }
         /// Whether the node accepts new tunnels here, as far as we know.
         var isOpen: Bool { !isSilent && !isGoingAway && !isIndirect }
         private var resumer: SessionResumer?
@@ -49,14 +49,7 @@ public final class SharedConnections {
             guard resumer == nil, let secret = node.sessionSecret else { return }
             resumer = SessionResumer(
                 of: session, to: SessionResumer.TargetNode(id: node.id, address: node.address, secret: secret),
-                queue: nil, listener: { [unowned self] in owner.listeners.values.first },
-                replace: { [unowned self] reason in
-                    if reason == .indirect { isIndirect = true }
-                    for tunnels in Array(owner.listeners.values) { tunnels.replaceTunnels(on: session, reason) }
-                },
-                willResend: { [unowned self] in
-                    for tunnels in owner.listeners.values { tunnels.abortDisabledTunnels(on: session) }
-                })
+                queue: nil, listeners: { [unowned self] in Array(owner.listeners.values) })
         }
 
         func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

@@ -407,7 +407,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         take(.connected(lastNumber, node))
         // The shared connection may have moved during this handshake.
         if let tunnel = tunnels.last, let connection = shared?.indirectConnection(of: tunnel.session) {
-            replaceTunnels(on: connection, .indirect)
+            replaceTunnels(on: connection, isIndirect: true)
         }
         if isStopAnnounced, tunnels.contains(where: { stopReport(for: $0) == nil }) { goAway() }
     }
@@ -644,9 +644,7 @@ extension UpstreamTunnels {
         let session = tunnel.session
         tunnels[index].resumer = SessionResumer(
             of: session, to: SessionResumer.TargetNode(id: tunnel.nodeID, address: tunnel.address, secret: secret),
-            queue: queue, listener: { [unowned self] in self },
-            replace: { [unowned self] in replaceTunnels(on: session, $0) },
-            willResend: { [unowned self] in abortDisabledTunnels(on: session) })
+            queue: queue, listeners: { [unowned self] in [self] })
     }
 
     /// - Throws: `DialFailure.token`.
@@ -671,14 +669,14 @@ extension UpstreamTunnels {
     }
 
     /// Dials a replacement for each tunnel that runs on this connection. Its open streams continue.
-    func replaceTunnels(on connection: TunnelSession, _ reason: SessionResumer.ReplacementReason) {
+    func replaceTunnels(on connection: TunnelSession, isIndirect: Bool) {
         for index in tunnels.indices where tunnels[index].session.runs(on: connection) {
             let wasSilent = exchange(&tunnels[index].wasSilent, with: true)
             tunnels[index].delaysReplacement = false
-            if reason == .indirect { tunnels[index].isIndirect = true }
+            if isIndirect { tunnels[index].isIndirect = true }
 
             let event = TunnelPlan.Event.fellSilent(tunnels[index].number)
-            if reason == .indirect || wasSilent || tunnels[index].saidGoAway {
+            if isIndirect || wasSilent || tunnels[index].saidGoAway {
                 take(event)
             } else {
                 recordFailure("the connection was cut", event)
