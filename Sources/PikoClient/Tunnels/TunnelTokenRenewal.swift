@@ -5,6 +5,8 @@
 struct TunnelTokenRenewal {
     /// The hash of the last token that the node has accepted.
     var accepted: Int
+    /// Whether the owner was asked for another token, because this one has an old key.
+    var isNewOneRequested = false
     private var isPresenting = false
     private var refused: Int?
 

@@ -9,7 +9,7 @@ import PikoEngine
 /// One endpoint's tunnels to different nodes of a cluster. Loop-confined; the owner must keep it alive until
 /// tunnelsDidEnd.
 public final class UpstreamTunnels: TunnelSessionHandler {
-    private struct Tunnel {
+    private final class Tunnel {
         let number: UInt32
         let session: TunnelSession
         let sendsPreambles: Bool
@@ -26,27 +26,34 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let laneSecret: String?
         /// nil if the tunnel cannot be resumed, or only with its shared connection.
         let sessionSecret: String?
+        var life = TunnelStateMachine()
+        var token: TunnelTokenRenewal
+        var timer: Timer?
         var resumer: SessionResumer?
-        /// The connection was cut a moment ago. The plan learns of it only if the resumption is not quick.
-        var delaysReplacement = false
-        /// It was resumed through another node, so it only finishes its streams.
-        var isIndirect = false
+        var lanes: TunnelLanes?
         /// The listener was disabled while the tunnel had streams. Their last bytes must not arrive after a resumption.
         var hasDisabledStreams = false
-        var token: TunnelTokenRenewal
-        var hasAskedForToken = false
-        var lanes: TunnelLanes?
-        var saidGoAway = false
-        /// Whether the tunnel has finished after a go away and can receive no more streams.
-        var isServed = false
-        /// Whether the server stopped answering on this tunnel at some point.
-        var wasSilent = false
+
+        init(number: UInt32, session: TunnelSession, node: AnsweringNode, wantsCallers: Bool, tokenHash: Int) {
+            self.number = number
+            self.session = session
+            sendsPreambles = node.sendsPreambles
+            hasChannels = node.hasChannels
+            takesHealth = node.takesHealth
+            takesOutages = node.takesOutages
+            takesReasons = node.takesReasons
+            takesAnyNote = node.takesAnyNote
+            namesCallers = wantsCallers && node.namesCallers
+            address = node.address
+            nodeID = node.id
+            laneSecret = node.laneSecret
+            sessionSecret = node.sessionSecret
+            token = TunnelTokenRenewal(accepted: tokenHash)
+        }
     }
 
     private enum Stage { case running, stopping, ended }
 
-    /// Time until all nodes of a cluster have learned of a new tunnel by gossip.
-    private static let timeToSpread: TimeAmount = .seconds(1)
     /// Time for each attempt while TCP connections wait for their forwards.
     private static let missedTimeout: TimeAmount = .seconds(5)
 
@@ -67,10 +74,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public var health = ServiceHealth.healthy {
         didSet {
             guard health != oldValue else { return }
-            for index in tunnels.indices {
-                let session = tunnels[index].session
-                let isStillCut = tunnels[index].hasDisabledStreams && session.isCut
-                tunnels[index].hasDisabledStreams = isStillCut || health == .disabled && session.streamCount > 0
+            for tunnel in tunnels {
+                let isStillCut = tunnel.hasDisabledStreams && tunnel.session.isCut
+                tunnel.hasDisabledStreams = isStillCut || health == .disabled && tunnel.session.streamCount > 0
             }
             tunnels.forEach(tellHealth)
         }
@@ -100,8 +106,6 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private var dialling: (any TunnelDial)?
     /// Exists only while it is needed, to save memory: an agent may have thousands of idle listeners.
     private var timer: Timer?
-    /// Timers of the tunnels that will be drained soon, by tunnel number.
-    private var partings: [UInt32: Timer] = [:]
     private var failures = 0
     /// Where the last dials have reached nodes that have a tunnel already.
     private var occupied: [SocketAddress] = []
@@ -156,9 +160,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// The number of open streams, plus the idle tunnels on which the server may still open streams because it has not
     /// read the go away yet.
-    public var busyCount: Int {
-        tunnels.reduce(0) { $0 + max($1.session.streamCount, $1.saidGoAway && !$1.isServed ? 1 : 0) }
-    }
+    public var busyCount: Int { tunnels.reduce(0) { $0 + max($1.session.streamCount, $1.life.isDraining ? 1 : 0) } }
 
     /// Asks the nodes to send streams here only if the endpoint has no other agent.
     /// - Parameter time: for how long the open connections still resume.
@@ -187,7 +189,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// last stream.
     public func goAway() {
         guard beginToStop() else { return }
-        for index in tunnels.indices { sayGoAway(index) }
+        for tunnel in tunnels { perform(tunnel.life.drain(), on: tunnel) }
         // Its node may be dead, and no stream is worth the wait.
         for tunnel in tunnels where tunnel.session.isCut && tunnel.session.streamCount == 0 {
             tunnel.session.abort()
@@ -214,7 +216,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         dialling?.cancel()
         dialDidEnd()
         timer = nil
-        partings = [:]
+        for tunnel in tunnels { tunnel.timer = nil }
         resumables.close()
         endIfDone()
         return stage != .ended
@@ -248,7 +250,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                 wait = hasConnected ? delay : min(delay, firstTimeLeft)
                 arm(wait ?? .zero)
             case .rest: timer = nil
-            case .release(let number): release(number)
+            case .release(let number):
+                tunnels.first { $0.number == number }.map { perform($0.life.released(now: loop.now), on: $0) }
             }
         }
         return wait
@@ -280,22 +283,6 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         guard settings.once else { return .max }
         let deadline = startedAt + settings.firstTimeout
         return deadline - loop.now
-    }
-
-    /// Drains a tunnel after a delay, because other nodes send requests through it until they have learned of its
-    /// replacement.
-    private func release(_ number: UInt32) {
-        let timer = Timer(on: loop) { [unowned self] in
-            tunnels.firstIndex { $0.number == number }.map(sayGoAway)
-            partings[number] = nil
-        }
-        partings[number] = timer
-        timer.arm(Self.timeToSpread)
-    }
-
-    private func sayGoAway(_ index: Int) {
-        tunnels[index].saidGoAway = true
-        tunnels[index].session.goAway()
     }
 
     // MARK: Dialling
@@ -380,15 +367,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
             let session = try TunnelSession.start(on: socket, settings: agreed, handler: self)
-            tunnels.append(
-                Tunnel(
-                    number: lastNumber, session: session, sendsPreambles: node.sendsPreambles,
-                    hasChannels: node.hasChannels, takesHealth: node.takesHealth, takesOutages: node.takesOutages,
-                    takesReasons: node.takesReasons, takesAnyNote: node.takesAnyNote,
-                    namesCallers: settings.wantsCallers && node.namesCallers,
-                    address: node.address, nodeID: node.id, laneSecret: node.laneSecret,
-                    sessionSecret: node.sessionSecret, token: TunnelTokenRenewal(accepted: tokenHash)))
-            if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tunnels.last.map(tellHealth) }
+            let tunnel = Tunnel(
+                number: lastNumber, session: session, node: node, wantsCallers: settings.wantsCallers,
+                tokenHash: tokenHash)
+            tunnels.append(tunnel)
+            if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tellHealth(tunnel) }
             if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
             for report in targets.values where node.takesAnyNote { session.note(code: report.code) }
         } catch {
@@ -481,8 +464,34 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     // MARK: Sessions
 
+    private func tunnel(of session: TunnelSession) -> Tunnel? { tunnels.first { $0.session === session } }
+
+    private func perform(_ action: TunnelStateMachine.Action, on tunnel: Tunnel) {
+        switch action {
+        case .none: break
+        case .wait(let deadline):
+            tunnel.timer = Timer(on: loop) { [unowned self, unowned tunnel] in
+                perform(tunnel.life.drain(), on: tunnel)
+            }
+            tunnel.timer?.arm(deadline - loop.now)
+        case .sendGoAway: tunnel.session.goAway()
+        case .replace(.expected): take(.fellSilent(tunnel.number))
+        case .replace(.cut): recordFailure("the connection was cut", .fellSilent(tunnel.number))
+        case .replace(.silence):
+            // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next
+            // ping, and count as serving until then.
+            for tunnel in tunnels { tunnel.session.checkPeer() }
+            handler.tunnels(self, pathDidFail: .silent)
+            settings.server.segmentClamp.didStall(stuckBytes: tunnel.session.stuckBytes)
+            recordFailure("no response from the server", .fellSilent(tunnel.number))
+        case .restore(let wasSuspect):
+            if wasSuspect { settings.server.segmentClamp.didRecover(stuckBytes: tunnel.session.stuckBytes) }
+            take(.recordSighting(tunnel.number))
+        }
+    }
+
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
-        let tunnel = tunnels.first { $0.session === session }
+        let tunnel = tunnel(of: session)
         let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
         let hasHeader = namesCallers && settings.service.hasConnections
         if tunnel?.hasChannels == true {
@@ -507,50 +516,44 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             return
         }
 
+        guard let tunnel = tunnel(of: session) else { return }
         switch GoAwayCode(rawValue: code) {
         case .shared?: return handler.tunnelsAreShared(self)
         case .noCertificate?: return handler.tunnels(self, lackCertificate: .refused)
         case .certificateLimit?: return handler.tunnels(self, lackCertificate: .limit)
-        case .oldKey?: return renewToken(of: session)
-        case .tokenExpires?: return presentToken(in: session)
+        case .oldKey?: return renewToken(of: tunnel)
+        case .tokenExpires?: return presentToken(in: tunnel)
         case .nodeLeaves?, .tooManyHere?, nil: break
         }
-        guard let tunnel = tunnels.first(where: { $0.session === session }) else { return }
         take(.toldToGo(tunnel.number, nodeLeaves: code != GoAwayCode.tooManyHere.rawValue))
     }
 
-    /// Once there is a new token, the tunnel is replaced like a silent one: the same node may get its successor, and
-    /// it serves until then. The node repeats its notice, so nothing here has to watch the token.
-    private func renewToken(of session: TunnelSession) {
-        guard stage == .running, let index = tunnels.firstIndex(where: { $0.session === session }),
-            // The token file may be half written. The next dial reports it if that lasts.
-            let request = try? settings.server.makeWebSocketRequest("/", timeout: .zero)
+    /// The node repeats its notice, so nothing here has to watch the token.
+    private func renewToken(of tunnel: Tunnel) {
+        // The token file may be half written. The next dial reports it if that lasts.
+        guard stage == .running, let request = try? settings.server.makeWebSocketRequest("/", timeout: .zero)
         else { return }
 
-        if request.tokenHash != tunnels[index].token.accepted {
-            tunnels[index].wasSilent = true
-            take(.fellSilent(tunnels[index].number))
-        } else if !tunnels[index].hasAskedForToken {
-            tunnels[index].hasAskedForToken = true
-            handler.tunnelsNeedNewToken(self)
+        guard request.tokenHash == tunnel.token.accepted else {
+            return perform(tunnel.life.tokenWasReplaced(), on: tunnel)
         }
+        if !exchange(&tunnel.token.isNewOneRequested, with: true) { handler.tunnelsNeedNewToken(self) }
     }
 
     /// Presents a renewed token in a stream of the tunnel, so that it needs no dial and no particular node.
-    private func presentToken(in session: TunnelSession) {
-        guard let index = tunnels.firstIndex(where: { $0.session === session }),
-            // The token file may be half written. The node repeats its notice.
-            let request = try? settings.renewalRequest(),
-            tunnels[index].token.beginRenewalIfNeeded(tokenHash: request.tokenHash)
+    private func presentToken(in tunnel: Tunnel) {
+        // The token file may be half written. The node repeats its notice.
+        guard let request = try? settings.renewalRequest(),
+            tunnel.token.beginRenewalIfNeeded(tokenHash: request.tokenHash)
         else { return }
 
-        _ = WebSocketDial.dial(request, in: session, localAddress: nil) { [weak self] result in
-            guard let self, let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
+        _ = WebSocketDial.dial(request, in: tunnel.session, localAddress: nil) { [weak self, weak tunnel] result in
+            guard let self, let tunnel else { return }
             switch result {
             case .failure(let answer) where answer.status == 200:
-                tunnels[index].token.renewalDidSucceed(tokenHash: request.tokenHash)
+                tunnel.token.renewalDidSucceed(tokenHash: request.tokenHash)
             case .failure(let failure):
-                guard tunnels[index].token.renewalDidFail(with: request.tokenHash) else { return }
+                guard tunnel.token.renewalDidFail(with: request.tokenHash) else { return }
                 handler.tunnels(self, renewalDidFail: failure)
             case .success(let stream): stream.abort()
             }
@@ -558,55 +561,37 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     public func sessionIsServed(_ session: TunnelSession) {
-        guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
-        tunnels[index].isServed = true
-        if !keepsDrainedTunnels || !tunnels[index].takesAnyNote { session.close() }
+        guard let tunnel = tunnel(of: session) else { return }
+        tunnel.life.drainDidFinish()
+        if !keepsDrainedTunnels || !tunnel.takesAnyNote { session.close() }
         if stage == .stopping { handler.tunnelsDidServe(self) }
     }
 
     public func session(_ session: TunnelSession, lacksLanes count: Int) {
-        guard let index = tunnels.firstIndex(where: { $0.session === session }), let secret = tunnels[index].laneSecret
-        else { return }
+        guard let tunnel = tunnel(of: session), let secret = tunnel.laneSecret else { return }
         guard settings.lanes > 0 else { return session.reportLanesUnavailable() }
-        let tunnel = tunnels[index]
-        let lanes =
+        tunnel.lanes =
             tunnel.lanes
             ?? TunnelLanes(
-                of: session, at: tunnel.address, siblings: tunnels.filter { $0.session !== session }.map(\.address),
+                of: session, at: tunnel.address, siblings: tunnels.filter { $0 !== tunnel }.map(\.address),
                 request: { [unowned self, id = tunnel.nodeID] in try? settings.laneRequest(secret: secret, node: id) },
                 onFailure: { [unowned self] in handler.tunnels(self, laneDidFail: "cannot dial: \($0)") })
-        tunnels[index].lanes = lanes
-        lanes.dialLanes(missingCount: count)
+        tunnel.lanes?.dialLanes(missingCount: count)
     }
 
     public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {
-        tunnels.first { $0.session === session }?.lanes?.laneDidClose(isBroken: error != nil)
+        tunnel(of: session)?.lanes?.laneDidClose(isBroken: error != nil)
         if let error { handler.tunnels(self, laneDidFail: error.description) }
     }
 
     public func sessionDidMeetFault(_ session: TunnelSession) { handler.tunnelsDidMeetFault(self) }
 
     public func session(_ session: TunnelSession, isSilent: Bool) {
-        guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
-        let number = tunnels[index].number
+        guard let tunnel = tunnel(of: session) else { return }
         if isSilent, settings.service.hasConnections { resumables.tunnelDidFallSilent() }
-        if isSilent, session.isInUse { prepareResumer(index) }
-        tunnels[index].resumer?.silenceDidChange(isSilent: isSilent)
-
-        guard isSilent else {
-            tunnels[index].delaysReplacement = false
-            guard !tunnels[index].isIndirect else { return }
-            if tunnels[index].wasSilent { settings.server.segmentClamp.didRecover(stuckBytes: session.stuckBytes) }
-            return _ = take(.recordSighting(number))
-        }
-        guard !tunnels[index].delaysReplacement else { return }
-        // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next ping,
-        // and count as serving until then.
-        for tunnel in tunnels { tunnel.session.checkPeer() }
-        handler.tunnels(self, pathDidFail: .silent)
-        settings.server.segmentClamp.didStall(stuckBytes: session.stuckBytes)
-        tunnels[index].wasSilent = true
-        recordFailure("no response from the server", .fellSilent(number))
+        if isSilent, session.isInUse { prepareResumer(of: tunnel) }
+        tunnel.resumer?.silenceDidChange(isSilent: isSilent)
+        perform(isSilent ? tunnel.life.fellSilent() : tunnel.life.nodeResponded(), on: tunnel)
     }
 
     public func sessionDidClose(_ session: TunnelSession, error: EngineError?) {
@@ -614,7 +599,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let tunnel = tunnels.remove(at: index)
         shared?.tunnelDidClose()
         handler.tunnels(self, didClose: error)
-        if tunnel.saidGoAway || tunnel.wasSilent {
+        if tunnel.life.isEndExpected {
             take(.ended(tunnel.number))
         } else {
             handler.tunnels(self, pathDidFail: .broken)
@@ -628,23 +613,19 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
 extension UpstreamTunnels {
     public func session(_ session: TunnelSession, wasCut error: EngineError?) {
-        guard let index = tunnels.firstIndex(where: { $0.session === session }) else { return }
+        guard let tunnel = tunnel(of: session) else { return }
         if stage == .stopping, session.streamCount == 0 { return session.abort() }
 
         handler.tunnels(self, pathDidFail: .broken)
-        tunnels[index].delaysReplacement = true
-        prepareResumer(index)
-        tunnels[index].resumer?.connectionWasLost()
+        tunnel.life.connectionWasCut()
+        prepareResumer(of: tunnel)
+        tunnel.resumer?.connectionWasLost()
     }
 
-    private func prepareResumer(_ index: Int) {
-        let tunnel = tunnels[index]
+    private func prepareResumer(of tunnel: Tunnel) {
         guard tunnel.resumer == nil, let secret = tunnel.sessionSecret else { return }
-
-        let session = tunnel.session
-        tunnels[index].resumer = SessionResumer(
-            of: session, to: SessionResumer.TargetNode(id: tunnel.nodeID, address: tunnel.address, secret: secret),
-            queue: queue, listeners: { [unowned self] in [self] })
+        let node = SessionResumer.TargetNode(id: tunnel.nodeID, address: tunnel.address, secret: secret)
+        tunnel.resumer = SessionResumer(of: tunnel.session, to: node, queue: queue) { [unowned self] in [self] }
     }
 
     /// - Throws: `DialFailure.token`.
@@ -670,17 +651,8 @@ extension UpstreamTunnels {
 
     /// Dials a replacement for each tunnel that runs on this connection. Its open streams continue.
     func replaceTunnels(on connection: TunnelSession, isIndirect: Bool) {
-        for index in tunnels.indices where tunnels[index].session.runs(on: connection) {
-            let wasSilent = exchange(&tunnels[index].wasSilent, with: true)
-            tunnels[index].delaysReplacement = false
-            if isIndirect { tunnels[index].isIndirect = true }
-
-            let event = TunnelPlan.Event.fellSilent(tunnels[index].number)
-            if isIndirect || wasSilent || tunnels[index].saidGoAway {
-                take(event)
-            } else {
-                recordFailure("the connection was cut", event)
-            }
+        for tunnel in tunnels where tunnel.session.runs(on: connection) {
+            perform(tunnel.life.resumptionFellShort(isIndirect: isIndirect), on: tunnel)
         }
     }
 }
