@@ -131,8 +131,11 @@ struct TunnelPlan: Sendable {
             if node.nodes > nodes { rotated = 0 }
             nodes = node.nodes
         case .failed: isDialling = false
-        case .toldToGo(let number, let nodeLeaves): toldToGo(number, nodeLeaves, now)
-        case .fellSilent(let number): fellSilent(number, now)
+        case .toldToGo(let number, let nodeLeaves):
+            guard let index = beginLeaving(number, now) else { break }
+            tunnels[index].nodeLeaves = nodeLeaves
+            hurriesUntil = now + Self.hurry
+        case .fellSilent(let number): if let index = beginLeaving(number, now) { tunnels[index].wasSilent = true }
         case .recordSighting(let number): recordSighting(number)
         case .ended(let number): ended(number, now)
         }
@@ -173,25 +176,13 @@ struct TunnelPlan: Sendable {
         looks.reset()
     }
 
-    private mutating func toldToGo(_ number: UInt32, _ nodeLeaves: Bool, _ now: Deadline) {
-        guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].state == .serving else {
-            return
-        }
+    /// Returns the tunnel's index; nil if it was not serving.
+    private mutating func beginLeaving(_ number: UInt32, _ now: Deadline) -> Int? {
+        guard let index = tunnels.firstIndex(where: { $0.number == number && $0.state == .serving }) else { return nil }
         tunnels[index].state = .leaving
-        tunnels[index].nodeLeaves = nodeLeaves
-        tunnels[index].toldAt = now
-        hurriesUntil = now + Self.hurry
-        prove(tunnels[index], now)
-    }
-
-    private mutating func fellSilent(_ number: UInt32, _ now: Deadline) {
-        guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].state == .serving else {
-            return
-        }
-        tunnels[index].state = .leaving
-        tunnels[index].wasSilent = true
         tunnels[index].toldAt = now
         prove(tunnels[index], now)
+        return index
     }
 
     /// The tunnel returns to service, unless a replacement is being dialled or already exists.
