@@ -81,7 +81,7 @@ def test_a_mistake_in_a_connection_flag_is_a_one_line_error(run, words, error):
     [
         ("frob", "frob: unknown command, expected agent, bench, completion, forward, login, logout, server, test, token"),
         ("agent frob", f"agent frob: unknown command, {AGENT_COMMANDS}"),
-        ("server status frob", "server status frob: unknown command, expected agents, cluster, gossip, problems, secrets, upstream"),
+        ("server status frob", "server status frob: unknown command, expected agents, cluster, gossip, problems, secrets, sessions, upstream"),
         ("http 3000", "http: unknown command, did you mean 'piko agent http'?"),
         ("agnet http 3000", "agnet: unknown command, did you mean 'piko agent'?"),
         ("sever", "sever: unknown command, did you mean 'piko server'?"),

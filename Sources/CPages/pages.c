@@ -17,6 +17,7 @@
     X("PikoDiagnostics/Web/lists.js") \
     X("PikoDiagnostics/Web/overview.js") \
     X("PikoDiagnostics/Web/revocations.js") \
+    X("PikoDiagnostics/Web/sessions.js") \
     X("PikoDiagnostics/Web/warnings.js") \
     X("PikoTenants/openapi.json") \
     X("PikoInspector/Web/agent.js") \

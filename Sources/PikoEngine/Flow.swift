@@ -50,6 +50,7 @@ public final class Flow {
     private let editTrailer: EditTrailer?
     private var editedTrailer: UnsafeMutableBufferPointer<UInt8>?
     private var finalBytes: UInt64 = 0
+    private var finalFirstAck: UInt64 = 0
     /// Keeps the bucket alive for C.
     private var limiter: BandwidthLimiter?
     private var endedThrottled = false
@@ -117,6 +118,7 @@ public final class Flow {
     public func stop() {
         guard let raw else { return }
         finalBytes = cuv_flow_bytes(raw)
+        finalFirstAck = firstAck
         self.raw = nil
         handler = nil
         cuv_flow_stop(raw)
@@ -136,6 +138,9 @@ public final class Flow {
     /// The number of bytes copied so far.
     public var bytes: UInt64 { raw.map { cuv_flow_bytes($0) } ?? finalBytes }
 
+    /// If a resumable connection has resumed: the bytes that the source had received on earlier transports.
+    package var firstAck: UInt64 { raw.map { cuv_flow_first_ack($0) } ?? finalFirstAck }
+
     fileprivate func edit(_ trailer: UnsafeRawBufferPointer) -> cuv_span {
         let bytes = editTrailer?(trailer) ?? Array(trailer)
         let copy = UnsafeMutableBufferPointer<UInt8>.allocate(capacity: bytes.count)
@@ -145,6 +150,7 @@ public final class Flow {
     }
 
     fileprivate func didEnd(_ result: cuv_flow_result) {
+        finalFirstAck = firstAck
         raw = nil
         finalBytes = result.bytes
         wasRepaired = result.repaired

@@ -92,4 +92,8 @@ bool cuv_flow_is_throttled(const cuv_flow *flow);
 /// Returns how many bytes the flow has written to the sink. Loop thread only.
 uint64_t cuv_flow_bytes(const cuv_flow *flow);
 
+/// CUV_ENVELOPE_RESUME: returns the position in the source's first ACK, or 0 before that. If the connection has
+/// resumed, that is how many bytes the source had received on earlier carriers. Loop thread only, also inside on_done.
+uint64_t cuv_flow_first_ack(const cuv_flow *flow);
+
 #endif

@@ -45,6 +45,13 @@ extension YAMLNode {
         return YAMLNode(content: .sequence(connected.map { $0.without("last_seen") }))
     }
 
+    /// The rows of sessions, without the columns that would only make the table wider.
+    var sessionColumns: YAMLNode {
+        guard case .sequence(let rows) = content else { return self }
+        let empty = ["target", "tenant_id"].filter { name in rows.allSatisfy { $0[name]?.isNull ?? true } }
+        return YAMLNode(content: .sequence(rows.map { row in (empty + ["agent_id"]).reduce(row) { $0.without($1) } }))
+    }
+
     private func without(_ name: String) -> YAMLNode {
         guard case .mapping(let pairs) = content else { return self }
         return YAMLNode(content: .mapping(pairs.filter { $0.key.text != name }))

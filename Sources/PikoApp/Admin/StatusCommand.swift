@@ -8,8 +8,8 @@ struct Status: Command {
     static let configuration = CommandConfiguration(
         commandName: "status", abstract: "Show the status of a node and its cluster.",
         subcommands: [
-            StatusAgents.self, StatusProblemsCommand.self, StatusUpstream.self, StatusCluster.self, StatusGossip.self,
-            StatusSecretsCommand.self,
+            StatusAgents.self, StatusSessions.self, StatusProblemsCommand.self, StatusUpstream.self, StatusCluster.self,
+            StatusGossip.self, StatusSecretsCommand.self,
         ]
     )
 }
@@ -29,6 +29,23 @@ struct StatusAgents: KeyedCommand {
             page: "agents?with=standby", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey],
             format: .table
         ).run(arguments) { $1.showsAll ? $0 : $0.connectedAgents }
+    }
+}
+
+struct StatusSessions: KeyedCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "sessions", abstract: "List the open TCP sessions.")
+
+    func run(_ arguments: [String]) throws {
+        try StatusQuery(
+            usage: "sessions",
+            about: """
+                Prints the TCP sessions of all nodes: id, subject, client address, endpoint, target, tenant,
+                agent, node, start, bytes from and to the client, and whether the session is interrupted. With
+                --forward ID: only the sessions in the tunnels of node ID.
+                """,
+            page: "sessions", pageOfOne: "upstream/sessions", format: .table
+        ).run(arguments) { $1.output ?? .table == .table ? $0.sessionColumns : $0 }
     }
 }
 

@@ -132,7 +132,7 @@ enum CommandTree {
             StatusSummaryCommand.self,
             next: [
                 "agents": Word(StatusAgents.self), "problems": Word(StatusProblemsCommand.self),
-                "secrets": Word(StatusSecretsCommand.self),
+                "secrets": Word(StatusSecretsCommand.self), "sessions": Word(StatusSessions.self),
                 "upstream": Word(next: ["endpoints": Word(StatusUpstream.Endpoints.self)]),
                 "cluster": Word(next: [
                     "nodes": Word(StatusCluster.Nodes.self), "node": Word(StatusCluster.Node.self),

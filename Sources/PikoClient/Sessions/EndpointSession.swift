@@ -40,6 +40,7 @@ public final class EndpointSession: ConnectionHandler {
     private var onFinish: (() -> Void)?
 
     private var ticket: ResumptionTicket?
+    private var openedAt: ContinuousClock.Instant?
     /// The client's first bytes so far; nil if none are sent early.
     private var earlyBytes: [UInt8]?
     private var attempt: Attempt?
@@ -189,6 +190,7 @@ public final class EndpointSession: ConnectionHandler {
         case .resume(let listener), .move(let listener):
             ticket = ticket?.next
             request.handshake.listener = listener
+            request.processStart = openedAt
             request.handshake.isLarge = upgrade == .move(listener: listener)
         case .farewell(let listener):
             ticket = ticket?.farewell
@@ -322,6 +324,7 @@ public final class EndpointSession: ConnectionHandler {
         do throws(EngineError) {
             let resumable: ResumableConnection = try ResumableConnection.start(on: socket)
             self.resumable = resumable
+            openedAt = .now
             resumable.onLoss = { [self] _ in transportWasLost() }
             resumable.onClose = { [self] in didClose() }
             resumable.watchPath { [self] in $0 ? transportDidStall() : transportDidRecover() }

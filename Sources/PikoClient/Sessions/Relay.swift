@@ -73,6 +73,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     let second: Connection
     private var flows: [Flow?] = [nil, nil]
     private var moved: [UInt64] = [0, 0]
+    private var firstAcks: SIMD2<UInt64> = .zero
     private var running = 2
     private var failure: EngineError?
     private var leftUnread = false
@@ -137,6 +138,11 @@ public final class Relay: ConnectionHandler, FlowHandler {
         return (forth + one.sent + other.received, back + other.sent + one.received)
     }
 
+    /// If this relay carries a session that has resumed: the bytes of its earlier transports, by their receivers' ACKs.
+    package var earlierBytes: (sent: UInt64, received: UInt64) {
+        (flows[Self.back]?.firstAck ?? firstAcks[Self.back], flows[Self.forth]?.firstAck ?? firstAcks[Self.forth])
+    }
+
     /// Whether the first connection has ended its direction, all of it was passed on, and the other is still open.
     public var isHalfClosedByFirst: Bool { !isEnding && flows[Self.forth] == nil && second.queued == 0 }
 
@@ -184,6 +190,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private func stopFlow(_ index: Int) {
         guard let flow = flows[index] else { return }
         moved[index] = flow.bytes
+        firstAcks[index] = flow.firstAck
         if flow.isThrottled { wasThrottled = true }
         flow.stop()
         flows[index] = nil
@@ -198,6 +205,7 @@ public final class Relay: ConnectionHandler, FlowHandler {
             if tag == Self.forth, end == .complete { onUnansweredEnd?(unanswered.bytes, unanswered.age) }
         }
         if tag == Self.back, flows[tag]?.isThrottled == true { wasThrottled = true }
+        firstAcks[tag] = flows[tag]?.firstAck ?? 0
         flows[tag] = nil
         moved[tag] = bytes
         if secondEndedFirst == nil {

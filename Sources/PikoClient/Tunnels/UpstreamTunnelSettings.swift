@@ -164,7 +164,10 @@ public struct UpstreamTunnelSettings: Sendable {
         if !allow.isEmpty { handshake.allow = AllowedClients.encodeHeaderValue(allow) }
         handshake.serviceName = service.rawValue
         handshake.lostTimeout = lostTimeout
-        if service.hasConnections, resumeTimeout > .zero { handshake.resumption = .returnsSoon }
+        if service.hasConnections, resumeTimeout > .zero {
+            handshake.resumption = .returnsSoon
+            handshake.resumeTimeout = resumeTimeout
+        }
         handshake.wantsCallers = wantsCallers
         handshake.proxyProtocol = proxyProtocol
         // UDP clients are better off in another tunnel than with late packets.

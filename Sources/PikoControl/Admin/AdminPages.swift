@@ -20,6 +20,7 @@ final class AdminPages {
     /// Scrapes do not wait for lists.
     private let metricsBuilder: BackgroundJobQueue
     let agents: AgentListHandler
+    private let sessions: SessionListHandler
     private let orders: RevocationHandler
     let operators: AdminAuthorizer
     /// The port that serves these pages.
@@ -33,6 +34,7 @@ final class AdminPages {
         builder = BackgroundJobQueue(on: loop)
         metricsBuilder = BackgroundJobQueue(on: loop)
         agents = AgentListHandler(node: node, forwards: forwards, builder: builder, loop: loop)
+        sessions = SessionListHandler(node: node, forwards: forwards, builder: builder, loop: loop)
         orders = RevocationHandler(node: node, gossip: gossip, forwards: forwards, loop: loop)
         operators = AdminAuthorizer(node)
     }
@@ -100,7 +102,7 @@ final class AdminPages {
         }
         page("status/gossip/nodes") { [self] in gossipNodes(try StatusList($0.query), $1) }
         page("status/gossip/nodes/*") { [self] in gossipNode($0.path[3], try StatusList($0.query), $1) }
-        return routes
+        return routes + sessions.routes
     }
 
     private func ready(_ request: AdminRequest) -> HTTPResponse {

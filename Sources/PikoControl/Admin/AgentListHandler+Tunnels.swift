@@ -38,18 +38,17 @@ extension AgentListHandler {
                 builder.run(
                     { () -> HTTPResponse in
                         var rows = parts.flatMap { $0 }
-                        var omitted = 0
+                        var rest = PeerPages()
                         for reply in replies {
                             let page = Self.decodeTunnelRows(in: reply)
                             rows += page
-                            omitted += max((reply.answer.totalCount ?? 0) - page.count, 0)
+                            rest.add(rows: page.count, of: reply.answer)
                         }
 
                         let silent = replies.filter { $0.answer.status != 200 }.map(\.node)
                         rows += Self.offlineRows(of: endpoint, besides: rows, areAll: !isDivided, on: node).filter {
                             row in silent.isEmpty || !node.directory.read { $0.isConnected(row.fleetPart, to: silent) }
                         }
-                        let rest = (count: omitted, follows: replies.contains { $0.answer.hasNextPage })
                         // Clients generated from openapi.json may reject a new field, so they have to ask for it.
                         return Self.makePage(
                             of: rows, rest: rest, query: list, showsStandby: request.query["with"] == "standby",
@@ -67,8 +66,7 @@ extension AgentListHandler {
 
     private static func decodeTunnelRows(in reply: PeerReply) -> [TunnelStatusRow] {
         guard reply.answer.status != 200 else { return TunnelStatusRow.decodeList(reply.answer.body) }
-        // A placeholder row shows that the node did not respond, so that its agents are not mistaken for offline.
-        var silent = TunnelStatusRow(endpoint: "?")
+        var silent = TunnelStatusRow(endpoint: PeerPages.placeholderEndpoint)
         silent.node = "\(reply.node) (no answer)"
         return [silent]
     }
@@ -86,9 +84,8 @@ extension AgentListHandler {
     }
 
     /// Filters the rows and returns one page, sorted by endpoint and then oldest first.
-    /// - Parameter rest: the matching rows that peers have left out, and whether some follow those that they sent.
     private static func makePage(
-        of rows: [TunnelStatusRow], rest: (count: Int, follows: Bool) = (0, false), query list: ListQuery,
+        of rows: [TunnelStatusRow], rest: PeerPages = PeerPages(), query list: ListQuery,
         showsStandby: Bool, for request: AdminRequest, on node: ServerNode
     ) -> HTTPResponse {
         func cursor(of row: TunnelStatusRow) -> String {
@@ -99,8 +96,8 @@ extension AgentListHandler {
             list.searchTermMatches([$0.endpoint, $0.name, $0.addr, $0.version, $0.node, $0.tenant])
         }
         var page = list.page(of: rowsNearPage(in: found, query: list), cursor: cursor)
-        page.total = found.count + rest.count
-        if rest.follows { page.next = page.rows.last.map(cursor) }
+        page.total = found.count
+        rest.complete(&page, cursor: cursor)
 
         let marked = EndpointExposureSnapshot(node).markingPublicRows(node.markingAgentsThatNeedOldKeys(page.rows))
         return .paginated(page, for: request.query) { _ in

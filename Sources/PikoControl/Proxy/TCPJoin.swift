@@ -15,7 +15,6 @@ struct RelaySessionInfo {
     let client: Principal
     /// The account or the token's subject; empty if unknown.
     let user: String
-    let host: NumericAddress?
     /// Whether the client has connected to a peer, which has forwarded the session to this node.
     let isForwarded: Bool
     let isUDP: Bool
@@ -29,7 +28,7 @@ struct RelaySessionInfo {
     let isResumed: Bool
     /// Set if the forward can resume the session on a new connection after this one breaks.
     let resumption: ResumableSession?
-    let label: SessionLabel
+    let origin: SessionOrigin
 }
 
 extension TCPClientHandshake {
@@ -147,10 +146,11 @@ extension ServerPhases {
 
         let session = RelaySessionInfo(
             endpoint: request.resolution.site.endpoint, client: principal, user: request.user,
-            host: request.client.host, isForwarded: request.isForwarded, isUDP: request.resolution.speaks == .udp,
+            isForwarded: request.isForwarded, isUDP: request.resolution.speaks == .udp,
             halfCloses: tcp.offersHalfClose, beganAt: client.known.beganAt, peer: peer, isResumed: tcp.isResuming,
             resumption: tunnel.flatMap { ResumableSession(tcp.ticket, of: principal, through: $0) },
-            label: SessionLabel(target: tcp.target, id: request.id))
+            origin: SessionOrigin(
+                tcp, id: request.id, from: request.client.host, waited: server.loop.now - client.known.beganAt))
         server.join(socket, to: stream, session: session, tunnel: tunnel)
     }
 }

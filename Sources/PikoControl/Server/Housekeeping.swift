@@ -38,6 +38,7 @@ final class Housekeeping {
 
     private func runPeriodicTasks() {
         node.notifyAgentsOfOldKeys()
+        node.closedTransports.removeExpired(now: loop.now)
         node.loops.post { $0.upstreams.sampleByteRates() }
         if loop.now >= nextTokenRecord {
             nextTokenRecord = loop.now + Self.tokenInterval

@@ -288,17 +288,18 @@ final class ServerLoop: EndingLoop {
             if end.error == .protocolViolation { node.refusals.brokenClients.increment() }
             if end.error == .noMemory { proxy.recordMemoryShortage() }
             proxy.accessLog?.end(
-                connectionTo: endpoint, by: session.user, from: session.host, isUDP: session.isUDP,
-                session: session.label, end)
+                connectionTo: endpoint, by: session.user, from: session.origin.host, isUDP: session.isUDP,
+                session: session.origin.label, end)
 
             if let relay {
                 openConnections.remove(relay)
                 resumables?.remove(relay)
+                let open = relays.removeValue(forKey: ObjectIdentifier(relay))
+                if let open, open.isResumable, let tunnel { node.closedTransports.record(open, of: tunnel, on: node) }
                 // An agent ends its direction only when the session is over, or has moved to another stream.
                 if !relay.hasSecondEnded, let tunnel, let broken = session.resumption?.withCurrentAgent(of: tunnel) {
                     node.withInterruptedSessions { $0.add(broken) }
                 }
-                relays[ObjectIdentifier(relay)] = nil
             }
             relay = nil
             expiryWatch?.cancel()
@@ -309,7 +310,7 @@ final class ServerLoop: EndingLoop {
         relays[ObjectIdentifier(relay)] = OpenRelay(
             relay: relay, client: session.client, endpoint: endpoint, isForwarded: session.isForwarded,
             isUDP: session.isUDP, peer: session.peer, isResumable: resumables != nil, halfCloses: session.halfCloses,
-            beganAt: session.beganAt, tunnel: tunnel?.id, meter: meter)
+            beganAt: session.beganAt, tunnel: tunnel?.id, meter: meter, origin: session.origin)
         let end = session.client.grant?.disconnect ?? .distantFuture
         expiryWatch = TokenExpiryTimer(at: end, on: loop) { [weak relay, log = proxy.log] in
             log.peer(.info, "client token expired") { $0.add("endpoint_id", endpoint) }
@@ -601,6 +602,7 @@ struct OpenRelay {
     let tunnel: TunnelID?
     /// nil if another node has the tunnel, and counts the bytes.
     let meter: ConnectionMeter?
+    let origin: SessionOrigin
 
     /// Resets the stream once a client without half-close has ended, because its agent cannot know that nothing reaches
     /// the client any more. Only for agents that report a stop: older ones discard undelivered bytes on a reset.

@@ -22,6 +22,7 @@ final class ServerNode: Sendable {
     let rates = ClientRateLimiter()
     let refusals = Refusals()
     let lanes = NodeLaneLimiter()
+    let closedTransports = ClosedTransports()
     let endpointNames: EndpointNames
     /// The memory budget for long heads of clients and upstreams.
     let heads = ByteBudget(bytes: SystemLimits.current.heads)

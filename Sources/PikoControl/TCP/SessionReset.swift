@@ -22,6 +22,7 @@ struct SessionReset: Sendable {
     /// - Returns: false if the node has no tunnel to the agent.
     @discardableResult
     func send(on node: ServerNode, onConfirmed: @escaping @Sendable () -> Void = {}) -> Bool {
+        node.closedTransports.recordReset(ticket)
         guard let id = node.agents.tunnel(ofPublicListenerName: holder) else { return false }
         node.post(to: id) { [log = node.log] tunnel in
             guard let session = tunnel.session else { return }

@@ -26,6 +26,8 @@ package struct AgentHandshake: Sendable {
     /// When its process started; nil for older agents.
     var startedAt: Deadline?
     var connectedAt: Deadline = .distantPast
+    /// How long the agent keeps an interrupted session. Older agents do not announce it, and get the default.
+    var resumeTimeout: TimeAmount = .minutes(2)
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
     /// What the agent's token or login permits; nil if the port requires no authentication.
@@ -87,6 +89,7 @@ package struct AgentHandshake: Sendable {
         visited = request.visited
         connectedAt = .now
         if let uptime = request.uptime { startedAt = connectedAt - uptime }
+        if let timeout = request.resumeTimeout { resumeTimeout = timeout }
         lock = request.lock.flatMap { AgentLivenessLock($0, of: self) }
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Visits all tunnels of a node in batches, so that requests are served in between.
+// Visits all tunnels or relays of a node in batches, so that requests are served in between.
 
 import PikoCore
 import PikoEngine
@@ -15,9 +15,21 @@ enum TunnelScan {
         tenants: Set<String>? = nil, visit: @escaping @Sendable ([ServerTunnel]) -> Part,
         completion: @escaping ([Part]) -> Void
     ) {
+        scan(loops, to: loop, completion: completion) {
+            sessionIDs(endpoints: endpoints, tenants: tenants, on: $0)
+        } visit: { ids, server in
+            visit(ids.compactMap { server.tunnels[$0] })
+        }
+    }
+
+    /// The same for any table of a loop. Its entries may be gone when `visit` gets their `keys`.
+    static func scan<Key: Sendable, Part: Sendable>(
+        _ loops: LoopGroup<ServerLoop>, to loop: EventLoop, completion: @escaping ([Part]) -> Void,
+        keys: @escaping @Sendable (ServerLoop) -> [Key],
+        visit: @escaping @Sendable (ArraySlice<Key>, ServerLoop) -> Part
+    ) {
         LoopQuery<[Part]>.collect(from: loops, to: loop) { (server: ServerLoop, reply) in
-            let ids = sessionIDs(endpoints: endpoints, tenants: tenants, on: server)
-            visitNextBatch(ids[...], on: server, after: [], visit: visit, reply: reply)
+            visitNextBatch(keys(server)[...], on: server, after: [], visit: visit, reply: reply)
         } completion: {
             completion($0.flatMap { $0 })
         }
@@ -29,11 +41,11 @@ enum TunnelScan {
         return Array(server.tunnels.keys)
     }
 
-    private static func visitNextBatch<Part: Sendable>(
-        _ ids: ArraySlice<UInt64>, on server: ServerLoop, after earlier: [Part],
-        visit: @escaping @Sendable ([ServerTunnel]) -> Part, reply: @escaping @Sendable ([Part]) -> Void
+    private static func visitNextBatch<Key: Sendable, Part: Sendable>(
+        _ ids: ArraySlice<Key>, on server: ServerLoop, after earlier: [Part],
+        visit: @escaping @Sendable (ArraySlice<Key>, ServerLoop) -> Part, reply: @escaping @Sendable ([Part]) -> Void
     ) {
-        let parts = earlier + [visit(ids.prefix(batchSize).compactMap { server.tunnels[$0] })]
+        let parts = earlier + [visit(ids.prefix(batchSize), server)]
         let rest = ids.dropFirst(batchSize)
         guard !rest.isEmpty else { return reply(parts) }
         server.node.loops.members[server.index].post { (server: ServerLoop) in

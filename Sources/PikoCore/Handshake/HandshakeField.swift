@@ -50,6 +50,7 @@ struct HandshakeField {
     static let publicURL = Self("x-piko-public-url")
     static let renewal = Self("x-piko-renewal")
     static let resume = Self("x-piko-resume")
+    static let resumeTimeout = Self("x-piko-resume-timeout")
     static let seenAs = Self("x-piko-seen-as")
     static let service = Self("x-piko-protocol")
     static let session = Self("x-piko-session")

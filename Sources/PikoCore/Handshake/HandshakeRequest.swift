@@ -21,7 +21,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var process: String?
     /// The kernel lock that the agent's process holds until it exits; nil if it has none.
     public var lock: AgentLivenessLock?
-    /// How long the agent's process has been running. Only a new process can replace a lost agent.
+    /// How long the agent's process has been running. Only a new process can replace a lost agent. From a forward that
+    /// resumes a session: the age of the session.
     public var uptime: TimeAmount?
     /// The address that the agent's socket is connected to. If it is not the node's, a proxy is in between.
     public var dialled: String?
@@ -49,6 +50,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     /// How long the agent waits for a silent node.
     public var lostTimeout: TimeAmount?
     public var resumption: ResumptionSupport?
+    /// How long the agent keeps an interrupted session.
+    public var resumeTimeout: TimeAmount?
     /// The agent asks the node to send the caller's name with each stream, for the audit log.
     public var wantsCallers = false
     /// The agent accepts one channel for all UDP clients.
@@ -106,6 +109,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         serviceName = fields.text(.service, limit: 16)
         lostTimeout = fields.text(.lostTimeout, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         resumption = fields.text(.resume).map { ResumptionSupport(rawValue: $0) ?? .supported }
+        resumeTimeout = fields.text(.resumeTimeout, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         wantsCallers = fields.has(.callers)
         offersChannel = fields.has(.channel)
         proxyProtocol = fields.text(.proxyProtocol, limit: 8).flatMap(ProxyProtocol.init(rawValue:))
@@ -155,6 +159,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.service, value: serviceName)
         writer.add(.lostTimeout, value: lostTimeout?.milliseconds)
         writer.add(.resume, value: resumption?.rawValue)
+        writer.add(.resumeTimeout, value: resumeTimeout?.milliseconds)
         writer.add(.callers, if: wantsCallers)
         writer.add(.channel, if: offersChannel)
         writer.add(.proxyProtocol, value: proxyProtocol?.rawValue)

@@ -34,6 +34,11 @@ public struct FleetFilter: Hashable, Sendable {
         return self == FleetFilter() ? path : query.appended(to: path)
     }
 
+    public func matches(endpoint: String, tenant: String?, agent: String?) -> Bool {
+        (tenants?.contains(tenant ?? "") ?? true) && (self.agent ?? agent) == agent
+            && (self.endpoint ?? endpoint) == endpoint
+    }
+
     public func matches(_ part: FleetAgent) -> Bool {
         (tenants?.contains(part.tenant) ?? true) && (agent ?? part.id) == part.id
             && (endpoint.map { part.endpoints.contains($0) } ?? true)

@@ -89,7 +89,7 @@ public struct ListQuery: Sendable {
 }
 
 public struct ListPage<Row> {
-    public let rows: [Row]
+    public var rows: [Row]
     /// The number of rows on all pages.
     public var total: Int
     /// The value of `after` for the next page; nil on the last page.

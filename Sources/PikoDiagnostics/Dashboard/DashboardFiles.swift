@@ -7,7 +7,7 @@ import PikoRuntime
 enum DashboardFiles {
     private static let names = [
         "pages.css", "icon.svg", "dashboard.css", "cluster.js", "dashboard.js", "details.js", "elements.js", "lists.js",
-        "overview.js", "revocations.js", "warnings.js",
+        "overview.js", "revocations.js", "sessions.js", "warnings.js",
     ]
 
     static var routes: [AdminRoute] { [route(at: [], to: "dashboard.html")] + names.map { route(at: [$0], to: $0) } }

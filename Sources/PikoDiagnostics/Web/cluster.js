@@ -20,12 +20,21 @@ export function queryText(parameters) {
   return text && `?${text}`;
 }
 
-export async function ask(path, parameters = {}, {timeout = 60000, method = 'GET', bearer = token()} = {}) {
+async function request(path, parameters = {}, {timeout = 60000, method = 'GET', bearer = token()} = {}) {
   const headers = bearer ? {authorization: `Bearer ${bearer}`} : {};
   const response = await fetch(path + queryText(parameters), {method, cache: 'no-store', headers, signal: AbortSignal.timeout(timeout)});
-  if (response.ok) return response.json();
+  if (response.ok) return response;
   const {error} = await response.json().catch(() => ({error: `status ${response.status}`}));
   throw Object.assign(new Error(WORDING.get(error) ?? error), {status: response.status});
+}
+
+export const ask = async (...all) => (await request(...all)).json();
+
+/** One page of a list whose total and next cursor are header fields. */
+export async function askPage(path, parameters) {
+  const response = await request(path, parameters);
+  const next = new URLSearchParams(/<(.*)>/.exec(response.headers.get('link'))?.[1]).get('after');
+  return {rows: await response.json(), found: Number(response.headers.get('x-total-count')), next};
 }
 
 /** The overview of this node alone, for views that show no traffic. */

@@ -10,10 +10,11 @@ import {capital, figure, fill, find, href, make, none} from './elements.js';
 import {agentsView, endpointsView, searchView, tenantsView} from './lists.js';
 import {certificatesView, overviewView, problemsView} from './overview.js';
 import {revocationsView} from './revocations.js';
+import {sessionsView} from './sessions.js';
 
 const lists = new Map(Object.entries({
-  overview: overviewView, tenants: tenantsView, agents: agentsView, endpoints: endpointsView, problems: problemsView,
-  certificates: certificatesView, revocations: revocationsView,
+  overview: overviewView, tenants: tenantsView, agents: agentsView, endpoints: endpointsView, sessions: sessionsView,
+  problems: problemsView, certificates: certificatesView, revocations: revocationsView,
 }));
 const details = new Map(Object.entries({tenants: tenantView, agents: agentView, endpoints: endpointView}));
 

@@ -6,6 +6,7 @@ import {bytes, capital, command, count, day, duration, figure, href, joined, lin
 import {accessMark, agentName, agentSteps, agentTable, endpointTable, excerpt, processID, serverURL, silentNodes, tenantStatus, usage, versions} from './lists.js';
 import {lastHour, problemList} from './overview.js';
 import {proposeRestoring, proposeRevoking, proposeSuspending} from './revocations.js';
+import {askSessions, sessionExcerpt} from './sessions.js';
 import {warningList} from './warnings.js';
 
 const maxRows = 10;
@@ -218,8 +219,8 @@ export function endpointView(id) {
     return {...cluster, standby, transport: cluster.endpoints[0]?.protocols.includes('udp') && await udpTransport(id)};
   };
   return {
-    sources: {...sources, cluster: withTransport},
-    render({cluster, fleet, problems}) {
+    sources: {...sources, cluster: withTransport, sessions: () => askSessions({...scope, limit: maxRows})},
+    render({cluster, fleet, problems, sessions}) {
       const row = cluster?.endpoints[0];
       const agents = fleet && excerpt('agents', scope, fleet.found, fleet.agents, agentTable(fleet.agents, ['Tenant', 'Endpoints', 'Protocol']));
       if (!row) return [head('endpoints', id), cluster && [none('No agent has served this endpoint in the last hour.'), ownProblems(problems), agents]];
@@ -233,7 +234,7 @@ export function endpointView(id) {
           Median: duration(row.median_ms), 'Custom domains': cluster.connect.hosts.join(', '), 'Public ports': ports.join(', '),
         }),
         make('div', {className: 'halves', key: 'halves'}, access(row), section('Connect', clientSteps(row, cluster.connect))),
-        agents, ownHour(cluster.hour), warningList(cluster),
+        sessionExcerpt(sessions, scope, cluster), agents, ownHour(cluster.hour), warningList(cluster),
       ];
     },
   };

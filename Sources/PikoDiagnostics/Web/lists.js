@@ -4,6 +4,7 @@
 
 import {ask, askCluster, askNode, sum} from './cluster.js';
 import {below, bytes, capital, command, count, figure, href, link, linkTo, linksTo, list, make, mark, none, protocols, quoted, rate, roundTrip, section, stateName, status, table} from './elements.js';
+import {askSessions, sessionExcerpt} from './sessions.js';
 
 export const pageSize = 50;
 
@@ -140,7 +141,7 @@ function stateChoices(view, parameters, states, numbers, more = []) {
 }
 
 /** The list's title, with a link to remove each active filter. */
-function heading(view, parameters) {
+export function heading(view, parameters) {
   const labels = {search: 'Search', tenant_id: 'Tenant', agent_id: 'Agent', endpoint_id: 'Endpoint'};
   const filters = Object.keys(labels).filter((name) => parameters[name]).map((name) =>
     make('a', {className: 'filter', href: href(view, {...parameters, after: '', [name]: ''}), title: 'Remove this filter'}, `${labels[name]}: ${parameters[name]}`));
@@ -155,12 +156,12 @@ export function pager(view, parameters, text, next) {
     next && make('a', {key: 'next', href: href(view, {...parameters, after: next})}, 'Next page'));
 }
 
-const shown = (rows, found, noun) => `${rows.length < found ? `${figure(rows.length)} of ` : ''}${count(found, noun)}`;
+export const shown = (rows, found, noun) => `${rows.length < found ? `${figure(rows.length)} of ` : ''}${count(found, noun)}`;
 const isUnfiltered = (parameters) => !Object.keys(parameters).length;
 const noRows = (noun, {state}) => none(state ? `No ${noun} has the state ${stateName(state).toLowerCase()}.` : `No ${noun} matches.`);
 
 /** Only these parameters of the page's URL reach the API. */
-const query = ({search, state, access, sort, after, tenant_id, agent_id, endpoint_id}) => ({search, state, access, sort, after, tenant_id, agent_id, endpoint_id, limit: pageSize});
+export const query = ({search, state, access, sort, after, tenant_id, agent_id, endpoint_id}) => ({search, state, access, sort, after, tenant_id, agent_id, endpoint_id, limit: pageSize});
 
 export const tenantsView = (parameters) => ({
   sources: {page: () => ask('status/tenants', query(parameters))},
@@ -217,13 +218,17 @@ export function excerpt(view, parameters, found, rows, content) {
 export function searchView({search = ''}) {
   const first = {search, limit: 8};
   return {
-    sources: {tenants: () => ask('status/tenants', first), agents: () => ask('status/fleet', first), endpoints: () => askCluster(first)},
-    render: ({tenants, agents, endpoints}) => [
+    sources: {
+      tenants: () => ask('status/tenants', first), agents: () => ask('status/fleet', first), endpoints: () => askCluster(first),
+      sessions: () => askSessions(first),
+    },
+    render: ({tenants, agents, endpoints, sessions}) => [
       make('div', {className: 'title'}, make('h2', {}, `Results for “${search}”`)),
       tenants && excerpt('tenants', {search}, tenants.found, tenants.tenants, tenantTable(tenants.tenants)),
       endpoints && excerpt('endpoints', {search}, endpoints.found, endpoints.endpoints, endpointTable(endpoints.endpoints)),
       agents && excerpt('agents', {search}, agents.found, agents.agents, agentTable(agents.agents)),
-      [tenants, agents, endpoints].every((page) => page?.found === 0) && none('No tenant, agent or endpoint matches.'),
+      sessionExcerpt(sessions, {search}, endpoints),
+      [tenants, agents, endpoints, sessions].every((page) => page?.found === 0) && none('No tenant, agent or endpoint matches.'),
     ],
   };
 }

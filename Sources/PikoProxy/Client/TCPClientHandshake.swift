@@ -22,6 +22,8 @@ package final class TCPClientHandshake: Sendable {
     package let ticket: ResumptionTicket?
     /// The public name of the agent's listener that holds the connection to resume; nil for a new connection.
     package let holder: ClusterListenerID?
+    /// How long ago the connection to resume was opened; nil from older forwards.
+    package let age: TimeAmount?
     /// Whether a forward, or the node of a UDP client, can use datagrams.
     package let takesDatagrams: Bool
     /// The target that a network listener must dial; nil for other endpoints.
@@ -50,6 +52,7 @@ package final class TCPClientHandshake: Sendable {
         localAddress = client.downstream.localAddress
         ticket = ResumptionTicket(head.fields.value(named: ResumptionTicket.field))
         holder = ClusterListenerID.parse(publicName: handshake.listener, endpoint: request.endpoint)
+        age = handshake.uptime
         takesDatagrams = handshake.offersDatagrams
         mayShare = ticket != nil && !handshake.isLarge && request.carries != .udp
 
@@ -68,6 +71,7 @@ package final class TCPClientHandshake: Sendable {
         offersHalfClose = true
         ticket = nil
         holder = nil
+        age = nil
         agentForEarlyBytes = nil
         mayShare = false
         address = client.request.client.end

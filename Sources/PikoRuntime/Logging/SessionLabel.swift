@@ -6,7 +6,7 @@ import PikoCore
 package struct SessionLabel: Sendable {
     /// nil unless the endpoint is a network listener.
     package let target: NetworkTarget?
-    fileprivate let id: String?
+    package let id: String?
 
     package init(target: NetworkTarget? = nil, id: String? = nil) {
         self.target = target
