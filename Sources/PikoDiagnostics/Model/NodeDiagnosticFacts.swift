@@ -64,6 +64,10 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         var isReplaced: Bool?
         /// The host addresses of the peer. Only set if gossip cannot reach the peer, but its admin port still responds.
         var runsAt: [String]?
+        /// Whether the port accepts connections, so that only the responses are missing.
+        var isOpen: Bool?
+        /// The peer's proxy address, which gossip forgets soon after the peer has become unreachable.
+        var address: String?
 
         init(to node: String, port: String, reason: String = "", advice: String = "", since: WallTime) {
             self.node = node
@@ -263,7 +267,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
         facts.failingAgents = truncate(failingAgents.interleaved { owner($0.target) }, affecting: .agentFails)
         facts.failingCallers = truncate(failingCallers, affecting: .callerFails)
         facts.callers?.busiest = truncate(callers?.busiest ?? [])
-        facts.links = truncate(links.interleaved(by: \.port), affecting: .nodeSilent, .portClosed)
+        facts.links = truncate(links.interleaved(by: \.port), affecting: .nodeSilent, .nodeUnresponsive, .portClosed)
         facts.certificates = truncate(certificates.interleaved { $0.host == nil }, affecting: .certificateEnds)
         facts.tokens = truncate(tokens)
         facts.callerTokens = truncate(callerTokens.interleaved(by: \.isOfOperator))

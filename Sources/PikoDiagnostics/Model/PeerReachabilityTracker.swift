@@ -16,6 +16,7 @@ struct PeerReachabilityTracker: Sendable {
         var count = 0
         var reason = ""
         var advice = ""
+        var isOpen = false
     }
 
     private struct UnreachablePeer {
@@ -69,9 +70,12 @@ struct PeerReachabilityTracker: Sendable {
         }
     }
 
-    /// - Parameter failure: nil if the dial succeeded.
+    /// - Parameters:
+    ///   - failure: nil if the dial succeeded.
+    ///   - isOpen: the port has accepted the connection, and the failure came after that.
     mutating func recordDial(
-        to port: String, of node: String, failure: (reason: String, advice: String)?, now: WallTime
+        to port: String, of node: String, failure: (reason: String, advice: String)?, isOpen: Bool = false,
+        now: WallTime
     ) {
         let key = PeerPort(node: node, name: port)
         guard let failure else {
@@ -82,6 +86,7 @@ struct PeerReachabilityTracker: Sendable {
         record.count += 1
         record.reason = failure.reason
         record.advice = failure.advice
+        record.isOpen = isOpen
         failures[key] = record
     }
 
@@ -90,8 +95,10 @@ struct PeerReachabilityTracker: Sendable {
     /// The unreachable peers and ports that should be reported as problems.
     var broken: [NodeDiagnosticFacts.UnreachablePeerPort] {
         let ports = failures.filter { $0.value.count > 1 }.map { port, failure in
-            NodeDiagnosticFacts.UnreachablePeerPort(
+            var link = NodeDiagnosticFacts.UnreachablePeerPort(
                 to: port.node, port: port.name, reason: failure.reason, advice: failure.advice, since: failure.since)
+            link.isOpen = failure.isOpen ? true : nil
+            return link
         }
         let nodes = lost.map { id, node in
             var link = NodeDiagnosticFacts.UnreachablePeerPort(to: id, port: "gossip", since: node.since)

@@ -55,6 +55,8 @@ final class PeerProber {
         return [known.admin, known.proxy].compactMap { HostPort($0)?.host }
     }
 
+    func lastProxyAddress(of id: String) -> String? { addresses[id]?.proxy }
+
     /// - Parameter serving: the active nodes that are not draining, including this node.
     func probeIfDue(serving: [ClusterNode], missing: Set<String>) {
         let now = host.loop.now
@@ -142,7 +144,7 @@ final class PeerProber {
             if case .failure(let error) = result, error.isTimeout {
                 reason = "its port accepts connections, but a padded request gets no response"
             }
-            links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, now: WallTime.now)
+            links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, isOpen: true, now: WallTime.now)
         }
         requests["proxy \(id)"] = client
         client.start(on: connection)
@@ -175,7 +177,7 @@ final class PeerProber {
     private func recordBlockedLoop(of id: String) {
         blocked.insert(id)
         let failure = ("one of its event loops has made no progress for 10 s", "")
-        links.recordDial(to: "proxy", of: id, failure: failure, now: WallTime.now)
+        links.recordDial(to: "proxy", of: id, failure: failure, isOpen: true, now: WallTime.now)
     }
 
     private func recordAddressConflict(_ subject: String, detail: String) {

@@ -31,7 +31,8 @@ extension ClusterProblemList {
         }
 
         return Dictionary(grouping: causes) { [$0.link.node, $0.link.port] }.values.map { group in
-            let link = group[0].link
+            // A blocked node's listen queue fills up, and then some peers' dials fail too.
+            let link = (group.first { $0.link.isOpen == true } ?? group[0]).link
             let others = group.map(\.from).sorted()
             var problem = self.makeUnreachablePeerProblem(
                 link, reportedBy: formatNameList(others), isUnreachableForAll: others.count == nodes.count)
@@ -92,8 +93,8 @@ extension ClusterProblemList {
                 what: "\(others) cannot reach the admin port of \(link.node).")
         default:
             problem = Problem(
-                .portClosed, subject: "\(link.node) \(link.port)", level: .critical,
-                what: "\(others) cannot forward requests to \(link.node).")
+                link.isOpen == true ? .nodeUnresponsive : .portClosed, subject: "\(link.node) \(link.port)",
+                level: .critical, what: "\(others) cannot forward requests to \(link.node).")
         }
 
         if !link.reason.isEmpty { problem.why = formatAsSentence(link.reason) }
@@ -120,7 +121,7 @@ extension ClusterProblemList {
             let words = problem.subject.split(separator: " ")
             let port = problem.kind == .nodeSilent ? "" : String(words.last ?? "")
             let node = port.isEmpty ? problem.subject : words.dropLast().joined(separator: " ")
-            return (port: port, entry: (name: node, problem: problem))
+            return (port: "\(problem.kind) \(port)", entry: (name: node, problem: problem))
         }
         return Dictionary(grouping: entries, by: \.port).values.flatMap { collapseLargeGroup($0.map(\.entry)) }
     }
@@ -149,8 +150,10 @@ extension ClusterProblemList {
             problem.advice = "Check its log and exit status, its memory limit and its liveness probe."
             problem.since = group.map(\.loop.first).min()
             problem.covered = ids.flatMap { id in
-                [Problem.makeProblemName(.nodeSilent, subject: id)]
-                    + ["proxy", "admin", "udp"].map { Problem.makeProblemName(.portClosed, subject: "\(id) \($0)") }
+                ["proxy", "admin", "udp"].map { Problem.makeProblemName(.portClosed, subject: "\(id) \($0)") } + [
+                    Problem.makeProblemName(.nodeSilent, subject: id),
+                    Problem.makeProblemName(.nodeUnresponsive, subject: "\(id) proxy"),
+                ]
             }
 
             // Send the alert without the usual delay. The crashing node may be the one that sends alerts, and it may

@@ -12,6 +12,7 @@ struct Problem: Equatable, Sendable {
         case nodeRestarts = "node_restarts"
         case nodeSilent = "node_silent"
         case nodeIsolated = "node_isolated"
+        case nodeUnresponsive = "node_unresponsive"
         case portClosed = "port_closed"
         case addressWrong = "address_wrong"
         case gossipKeysDiffer = "gossip_keys_differ"

@@ -107,9 +107,17 @@ extension ClusterProblemList {
         var problem = Problem(
             .noSecondNode, subject: "", level: .warning, what: "\(subject) cannot reach a second node.")
         problem.why = "Each dial arrives at the same node. If that node fails, requests wait for a new tunnel."
-        problem.advice =
-            "Balance agents by round robin, not by least connections (leastconn), source address or cookie. "
-            + "If an agent reaches one node on purpose, set its connect.tunnels to 1."
+
+        let lost = Set(nodes.flatMap(\.links).filter { $0.port == "gossip" && $0.isReplaced != true }.map(\.node))
+            .subtracting(nodes.flatMap(\.dismissed)).sorted()
+        if lost.isEmpty {
+            problem.advice =
+                "Check that a second node runs behind the agent's URL. If so, balance agents by round robin, not by "
+                + "least connections (leastconn), source address or cookie. If an agent reaches one node on purpose, "
+                + "set its connect.tunnels to 1."
+        } else {
+            problem.why += " \(formatNameList(lost)) \(lost.count == 1 ? "is" : "are") unreachable."
+        }
         problem.since = reports.map(\.since).min()
         return [problem]
     }

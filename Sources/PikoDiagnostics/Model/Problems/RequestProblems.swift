@@ -249,7 +249,7 @@ extension ClusterProblemList {
             switch problem.kind {
             // On older nodes, endpoints beyond `metrics.endpoints` share the empty name.
             case .agentGone: origin == .noAgent && !isServed && (problem.isPartial || sum.endpoint.isEmpty)
-            case .nodeRestarts, .nodeSilent, .portClosed:
+            case .nodeRestarts, .nodeSilent, .nodeUnresponsive, .portClosed:
                 problem.level == .critical && (origin == .peer || origin == .path && sum.failed > 0 && !sum.isTimeout)
             case .addressWrong: problem.level == .critical && (origin == .peer || origin == .noAgent && isServed)
             case .limitReached, .tokenKeysMissing: problem.level == .critical && origin == .node
