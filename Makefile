@@ -51,7 +51,7 @@ help:
 	@echo "make test       every behaviour once; what CI runs"
 	@echo "make test-all   also TLS and tokens everywhere with 16 loops, sanitizers, long faults, measurements"
 	@echo "make unit       the unit tests; FILTER=PikoCoreTests runs those of one target"
-	@echo "make docs       regenerate the pages of keys, metrics and commands, and the Kubernetes manifests"
+	@echo "make docs       regenerate the pages of keys, metrics, commands and messages, and the Kubernetes manifests"
 	@echo "make bench      measure against nginx and HAProxy; ROWS=\"small idle\" measures these rows only"
 	@echo "make dist       the files of a release in .build/dist: archive, .deb, .rpm, checksums; ARCH=arm64 for ARM"
 	@echo "make clean      remove what was built"
@@ -106,7 +106,7 @@ else
 	@$(MAKE) --no-print-directory IS_INCREMENTAL=yes programs unit engine
 endif
 
-# Layers, style, a test for every promise, and the linters. Each check first proves that it can fail.
+# Layers, style, a test for every promise, an entry for every message, and the linters. Each check first proves that it can fail.
 check:
 	$(call section,layers and style)
 	scripts/check-layers --self-test
@@ -115,6 +115,8 @@ check:
 	scripts/check-style
 	scripts/check-promises --self-test
 	scripts/check-promises
+	scripts/check-messages --self-test
+	scripts/check-messages
 	scripts/check-selection --self-test
 	scripts/check-selection
 	scripts/require history scripts/check-new-files --self-test
@@ -202,6 +204,7 @@ player:
 
 # Writes the pages that are made from the program's own tables.
 docs:
+	scripts/message-pages
 	PIKO_WRITE_DOCS=1 $(TEST) $(TESTS) --filter ConfigurationPageTests
 	scripts/metrics-page .build/tests/debug/piko >.build/metrics.md && cp .build/metrics.md docs/reference/metrics.md
 	scripts/package/reference .build/tests/debug/piko --markdown >.build/cli.md && cp .build/cli.md docs/reference/command-line.md

@@ -106,27 +106,7 @@ extension IntermediaryResponse.Kind {
 }
 
 extension Refusal {
-    private static let needsAuthentication: String =
-        "this command needs authentication: set secret_file, admin.auth or admin.allow on the server"
-
-    private static let adminPhrases: KeyValuePairs<String, String> = [
-        "orders need admin.auth: give it a key": needsAuthentication,
-        "orders need a token": needsAuthentication,
-        loginOnly: "this port requires single sign-on",
-        "the login has ended: log in again": "the SSO session has expired: run 'piko login URL'",
-        "too many names are locked out: let some in again": "too many revocations: restore some with --undo",
-        "locked out: let it in again first": "revoked: restore it with --undo first",
-        "locked out": "your access is revoked",
-        "too many questions under way": "too many requests to other nodes are in flight: try again",
-        "whose names begin alike": "whose names have the same prefix",
-        " was here": " has connected",
-        "one of both has an agent of an earlier version": "one of the devices runs an older agent: upgrade it first",
-    ]
-
     /// An error of the admin API in the terms of the manual, for the command line. The API keeps its old messages,
     /// because programs compare them.
-    public var adminText: String {
-        guard let (old, new) = Self.adminPhrases.first(where: { text.hasSuffix($0.key) }) else { return text }
-        return text.dropLast(old.count) + new
-    }
+    public var adminText: String { Message.reworded(error: text) }
 }

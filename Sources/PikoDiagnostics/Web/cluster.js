@@ -1,16 +1,10 @@
 // SPDX-License-Identifier: MIT
 // The dashboard's requests. They go to the node that serves the page, and through it to the others.
 
+import {errorSentences} from './messages.js';
+
 /** The base timeout for a peer's response, in milliseconds. It grows with the number of endpoints. */
 const peerTimeout = 2500;
-
-/** Display texts for the API's error messages. The API cannot change them, because programs compare them. */
-const WORDING = new Map([
-  ['locked out', 'your access is revoked'],
-  ['the login has ended: log in again', 'the SSO session has expired'],
-  ['too many names are locked out: let some in again', 'too many revocations: restore some first'],
-  ['too many questions under way', 'too many requests to other nodes are in flight'],
-]);
 
 export const token = () => sessionStorage.getItem('token') ?? '';
 
@@ -25,7 +19,7 @@ async function request(path, parameters = {}, {timeout = 60000, method = 'GET', 
   const response = await fetch(path + queryText(parameters), {method, cache: 'no-store', headers, signal: AbortSignal.timeout(timeout)});
   if (response.ok) return response;
   const {error} = await response.json().catch(() => ({error: `status ${response.status}`}));
-  throw Object.assign(new Error(WORDING.get(error) ?? error), {status: response.status});
+  throw Object.assign(new Error(errorSentences.get(error) ?? error), {status: response.status});
 }
 
 export const ask = async (...all) => (await request(...all)).json();

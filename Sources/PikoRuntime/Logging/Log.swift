@@ -78,7 +78,13 @@ public struct Log: Sendable {
     /// Writes a line without checking the level. Returns false if it was dropped.
     @discardableResult
     func write(_ level: LogLevel, _ message: UnsafeRawBufferPointer, _ fields: (inout LogLine) -> Void) -> Bool {
-        withLine(level, message, fields) { sink.write($0) }
+        let description = Message.unclear(logged: message)?.sentence
+        return withLine(level, message) { line in
+            fields(&line)
+            if let description { line.add("description", description) }
+        } body: {
+            sink.write($0)
+        }
     }
 
     /// Builds a line, which is valid until `body` returns.

@@ -50,7 +50,7 @@ public final class LogSink: Sendable {
     public convenience init(configuration: LogConfiguration) {
         let descriptor = LogDescriptor(2)
         if configuration.format == .text || configuration.format == .auto && descriptor.isTerminal {
-            let text = LogText(isColored: descriptor.showsColors)
+            let text = LogText(isColored: descriptor.showsColors, isTerminal: descriptor.isTerminal)
             self.init(configuration: configuration, isForPeople: true) { line in
                 var shown = text.text(line, at: LogTime.clock())
                 return shown.withUTF8 { descriptor.write(UnsafeRawBufferPointer($0)) }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Turns the JSON lines of the log into lines for people: short sentences for the events that everybody wants to see,
 // and "time level message key=value" for all others. Pure, any thread. The events are the same in both forms; those
-// with a sentence are in LogEvent.
+// with a line of their own are in LogEvent.
 
 import PikoCore
 
@@ -9,6 +9,8 @@ import PikoCore
 struct LogText: Sendable {
     /// Whether to use the colours of a terminal.
     let isColored: Bool
+    /// A terminal shows the catalogue's sentence for a message. A pipe keeps `msg`, because scripts read it.
+    var isTerminal = false
 
     /// Returns the text for one JSON line, with a newline.
     /// - Parameter time: the time of day to show.
@@ -22,14 +24,22 @@ struct LogText: Sendable {
     // MARK: All events
 
     private func plain(_ level: String, _ fields: LogFields) -> String {
-        let message = fields["msg"] ?? ""
-        let rest = fields.all.filter { !Self.head.contains($0.path) }.map { field in
+        var message = fields["msg"] ?? ""
+        var hidden = Self.head
+        if isTerminal, let entry = Message.log.first(where: { $0.text == message }) {
+            message = entry.sentence { name in
+                hidden.insert(name)
+                return fields[name] ?? "?"
+            }
+        }
+
+        let rest = fields.all.filter { !hidden.contains($0.path) }.map { field in
             "\(dim(field.path + "="))\(Self.quoted(field.value))"
         }
         return ([colored(level, by: level), message] + rest).joined(separator: " ")
     }
 
-    private static let head: Set<String> = ["level", "ts", "subsystem", "msg"]
+    private static let head: Set<String> = ["level", "ts", "subsystem", "msg", "description"]
 
     private static func quoted(_ value: String) -> String {
         value.isEmpty || value.utf8.contains { $0 == 0x20 || $0 == 0x22 || $0 == 0x3D } ? "\"\(value)\"" : value
