@@ -57,6 +57,11 @@ def uninstall(machine, *words):
     return done.stdout
 
 
+def test_without_systemd_install_names_the_command_to_run(machine, node, service):
+    done = install(machine, node.upstream_url, "web", service, "token", NO_SYSTEMD="1")
+    assert done.returncode == 1 and "does not run systemd; let your supervisor run 'piko agent start " in done.stderr
+
+
 def test_a_second_install_changes_the_service_and_uninstall_leaves_nothing(machine, node):
     # The second one logs no line about its tunnel.
     for body, flags in ((b"first", []), (b"second", ["--log.level=error"])):

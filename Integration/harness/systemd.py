@@ -30,7 +30,9 @@ restart* | "enable --now")
 esac
 """
 ENTER = """
-mount --bind "$MACHINE/etc" /etc && mount -t tmpfs none /run && mkdir -p /run/systemd/system && exec "$PIKO" "$@"
+mount --bind "$MACHINE/etc" /etc && mount -t tmpfs none /run && mkdir -p /run/systemd/system || exit
+[ -z "$NO_SYSTEMD" ] || rmdir /run/systemd/system
+exec "$PIKO" "$@"
 """
 
 

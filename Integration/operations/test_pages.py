@@ -549,7 +549,7 @@ def test_the_dashboard_says_within_ten_seconds_which_node_died(piko, service, br
     nodes[1].kill()
     nodes[1].checked = True
     start = time.monotonic()
-    page.shows("The node two is unreachable.")
+    page.shows(f"The node two ({nodes[1].proxy}) is unreachable.")
     assert time.monotonic() - start < limit
     eventually(lambda: time.monotonic() - start > 5)
     page.find("tr", "Unreachable")

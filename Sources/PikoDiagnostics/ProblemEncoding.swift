@@ -31,6 +31,11 @@ extension JSONValue {
         self = .object([("problems", .list(entries)), ("omitted", .number(UInt64(found.count - entries.count)))])
     }
 
+    func adding(_ addresses: NodeAddresses) -> JSONValue {
+        guard case .object(let fields) = self else { return self }
+        return .object(fields + [("addresses", .object(addresses.byID.map { ($0, .text($1)) }))])
+    }
+
     /// Encodes one problem as a JSON object. Its field `since` is in seconds since 1970.
     init(_ problem: Problem) {
         self = .object([

@@ -8,6 +8,7 @@
 // This process.
 
 int32_t cuv_process_id(void);
+bool cuv_process_is_session_leader(void);
 int32_t cuv_process_parent_id(void);
 /// Returns the effective user id.
 uint32_t cuv_process_user_id(void);

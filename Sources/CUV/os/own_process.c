@@ -19,6 +19,8 @@
 
 int32_t cuv_process_id(void) { return uv_os_getpid(); }
 
+bool cuv_process_is_session_leader(void) { return getsid(0) == getpid(); }
+
 int32_t cuv_process_parent_id(void) { return uv_os_getppid(); }
 
 uint32_t cuv_process_user_id(void) { return geteuid(); }

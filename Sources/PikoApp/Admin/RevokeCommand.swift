@@ -45,8 +45,9 @@ struct RevokeCommand: KeyedCommand {
                 let one = PercentEncoding.pathSegment(name)
                 let other = PercentEncoding.pathSegment(configuration.swap)
                 let answer = try AdminQuery.send("PUT", "/names/\(one)?with=\(other)", to: configuration.server)
+                let server = configuration.server
                 let result = "\(name) and \(configuration.swap) have swapped names."
-                throw CommandExit.text(try StatusAnswer.read(answer).appendingNodeWarnings(to: result))
+                throw CommandExit.text(try StatusAnswer.read(answer).appendingNodeWarnings(to: result, from: server))
             }
 
             var query: QueryFields = configuration.withKey ? ["with_key": "true"] : [:]
@@ -120,12 +121,13 @@ struct RevokeCommand: KeyedCommand {
             lines.append("This change is lost if all nodes restart: \(reason).")
         }
 
-        lines += answer.unconfirmedNodeWarnings
+        lines += answer.unconfirmedNodeWarnings(from: configuration.server)
         let old = stringList("too_old").joined(separator: ", ")
         if !old.isEmpty {
+            let named = answer.addingAddresses(to: old, from: configuration.server, for: .standardError)
             throw CommandExit.failure(
                 lines.joined(separator: " ")
-                    + " But \(old) does not enforce it: its version is too old, or it has no gossip keys")
+                    + " But \(named) does not enforce it: its version is too old, or it has no gossip keys")
         }
         throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
     }
@@ -134,14 +136,15 @@ struct RevokeCommand: KeyedCommand {
 extension YAMLNode {
     /// One warning for each group of nodes that have not confirmed a change. `self` is the admin API's response to that
     /// change.
-    fileprivate var unconfirmedNodeWarnings: [String] {
+    fileprivate func unconfirmedNodeWarnings(from server: StatusConfiguration) -> [String] {
         func commaSeparatedList(_ key: String) -> String? {
             guard case .sequence(let nodes)? = self[key]?.content, !nodes.isEmpty else { return nil }
             return nodes.compactMap(\.text).joined(separator: ", ")
         }
         return [
             commaSeparatedList("silent").map {
-                "No response from \($0), which gets the change when it is reachable again."
+                "No response from \(addingAddresses(to: $0, from: server)), "
+                    + "which gets the change when it is reachable again."
             },
             commaSeparatedList("timed_out").map {
                 "\($0) in cluster.join timed out: a node at that address may lack this change."
@@ -150,7 +153,8 @@ extension YAMLNode {
     }
 
     /// Returns `result`, followed by warnings about the nodes that have not confirmed the change.
-    func appendingNodeWarnings(to result: String) -> String {
-        ([result] + unconfirmedNodeWarnings).map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n")
+    func appendingNodeWarnings(to result: String, from server: StatusConfiguration) -> String {
+        ([result] + unconfirmedNodeWarnings(from: server)).map { UntrustedText.escaped($0, for: .terminal) }
+            .joined(separator: "\n")
     }
 }

@@ -41,7 +41,8 @@ struct RoutesCommand: KeyedCommand {
         }
 
         if !route.isEmpty, server.output ?? .table == .table {
-            throw CommandExit.text(try StatusAnswer.read(answer).appendingNodeWarnings(to: "\(route) is released."))
+            let result = "\(route) is released."
+            throw CommandExit.text(try StatusAnswer.read(answer).appendingNodeWarnings(to: result, from: server))
         }
         throw CommandExit.text(try StatusAnswer.read(answer).printed(as: server.output ?? .table))
     }

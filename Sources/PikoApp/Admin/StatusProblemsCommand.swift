@@ -4,6 +4,7 @@
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoRuntime
 
 struct StatusProblemsCommand: KeyedCommand {
@@ -15,8 +16,8 @@ struct StatusProblemsCommand: KeyedCommand {
             usage: "server status problems [flags]",
             about: """
                 Prints the problems of the cluster, most severe first, with duration, cause and remedy. Exits
-                with 1 if any problem is critical, otherwise with 0. Critical problems have the level 'now' in
-                JSON and YAML output.
+                with 1 if any problem is critical, otherwise with 0. Outside a terminal, the level of a critical
+                problem is 'now', and that of a warning is 'soon'.
                 """)
 
         let (configuration, rest) = try StatusQuery.read(arguments, keys: [StatusConfiguration.dismissKey], help)
@@ -24,9 +25,8 @@ struct StatusProblemsCommand: KeyedCommand {
         try configuration.check()
         if !configuration.dismiss.isEmpty { try Self.dismissProblemAndExit(configuration) }
 
-        let list = ProblemListResponse(
-            try StatusAnswer.read(try StatusQuery.ask(ProblemListResponse.path, configuration)))
         let format = configuration.output ?? .table
+        let list = try ProblemListResponse(from: configuration)
         let text = format == .table ? list.formatForTerminal(at: WallTime.now) : list.rows.printed(as: format)
         throw CommandExit.answer(text, list.hasCriticalProblem ? 1 : 0)
     }
@@ -44,14 +44,17 @@ struct StatusProblemsCommand: KeyedCommand {
 
 /// The list of problems from the admin API, and its text form.
 struct ProblemListResponse {
-    static let path = "/status/problems"
-
     /// The problems as the server has listed them, most severe first.
     let rows: YAMLNode
     private let entries: [YAMLNode]
     private let omitted: Int
+    /// False if a script may read the output.
+    private let isForPeople: Bool
 
-    init(_ answer: YAMLNode) {
+    init(from server: StatusConfiguration) throws {
+        isForPeople = server.output ?? .table == .table && OpenFile.standardOutput.isTerminal
+        let path = isForPeople ? "/status/problems?with=addresses" : "/status/problems"
+        let answer = try StatusAnswer.read(try StatusQuery.ask(path, server))
         rows = answer["problems"] ?? YAMLNode(content: .sequence([]))
         omitted = answer["omitted"]?.text.flatMap { Int($0) } ?? 0
         if case .sequence(let entries) = rows.content { self.entries = entries } else { entries = [] }
@@ -60,7 +63,10 @@ struct ProblemListResponse {
     var hasCriticalProblem: Bool { entries.contains { $0["level"]?.text == "now" } }
 
     /// One line for each problem.
-    var lines: [String] { entries.map { "\($0.shown("level")): \($0.shown("problem"))" } }
+    var lines: [String] {
+        let words = isForPeople ? ["now": "critical", "soon": "warning"] : [:]
+        return entries.map { "\(words[$0.shown("level")] ?? $0.shown("level")): \($0.shown("problem"))" }
+    }
 
     func lines(omittingKind kind: String) -> [String] {
         zip(lines, entries).filter { $1.shown("kind") != kind }.map(\.0)

@@ -32,7 +32,8 @@ struct StatusQuery {
             throw CommandExit.failure("--output: expected yaml or json, got \"table\"")
         }
         let answer = try Self.ask(path, configuration, otherwise: pageOfOne.map { "/status/\($0)" })
-        let shaped = try shape(try StatusAnswer.read(answer), configuration)
+        var shaped = try shape(try StatusAnswer.read(answer), configuration)
+        if configuration.output ?? format == .table { shaped = TerminalNodeNames(configuration).adding(to: shaped) }
         throw CommandExit.text(shaped.printed(as: configuration.output ?? format))
     }
 

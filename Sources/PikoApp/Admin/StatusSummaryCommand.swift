@@ -3,6 +3,7 @@
 
 import PikoConfig
 import PikoCore
+import PikoEngine
 import PikoRuntime
 
 struct StatusSummaryCommand: KeyedCommand {
@@ -15,7 +16,7 @@ struct StatusSummaryCommand: KeyedCommand {
         let help = CommandHelp(
             usage: "server status [flags]",
             about: """
-                Prints whether a node is ready, its connected agents, its peers and current problems.
+                Prints whether a node is ready, its own tunnels, its peers and current problems.
                 """)
 
         let (configuration, rest) = try StatusQuery.read(arguments, help)
@@ -39,18 +40,25 @@ struct StatusSummaryCommand: KeyedCommand {
         let isReady = (try? StatusQuery.ask("/ready", configuration)) != nil
         let overview = try page("/status/overview?limit=0")
         let state = isReady ? "is ready" : "is not ready"
-        let head = "node \(node.shown("id")) \(state)\(Self.formatTotals(overview["total"]))"
+        let isTerminal = OpenFile.standardOutput.isTerminal
+        let name = node.shown("id") + (isTerminal ? " (\(node.shown("proxy_addr")))" : "")
+        let head = "node \(name) \(state)\(Self.formatTotals(overview["total"]))"
 
         // Older nodes and those without diagnostics do not have this page.
-        let problems = (try? page(ProblemListResponse.path)).map(ProblemListResponse.init)
+        let problems = try? ProblemListResponse(from: configuration)
         // Omit the problem "No agent is connected", because the section about agents already shows that.
         let otherProblems = problems?.lines(omittingKind: "no_agents") ?? []
         let total = overview["tunnels"]?.text.flatMap { Int($0) } ?? 0
-        let tunnels = Self.formatAgents(agents, total: total) ?? Self.formatNoAgents(nodes: nodes)
+        var tunnels = Self.formatAgents(agents, total: total) ?? Self.formatNoAgents(nodes: nodes)
+        if !agents.items.isEmpty, nodes.items.count > 1 {
+            // A script may read each line below the table as a tunnel.
+            let note = "only the tunnels of this node are shown; list those of the cluster: piko server status agents"
+            if isTerminal { tunnels += "\n\(note)" } else { Console.writeError("\(note)\n") }
+        }
         let impaired = Self.formatImpairedEndpoints(endpoints, counts: overview["states"])
         // Older servers do not have this page.
         let rotation = (try? page(StatusSecretsCommand.path)).flatMap {
-            StatusSecretsCommand.formatRotationSummary($0, maxRows: Self.maxTunnels)
+            StatusSecretsCommand.formatRotationSummary($0, from: configuration, maxRows: Self.maxTunnels)
         }
 
         let parts =

@@ -34,10 +34,31 @@ struct TenantCommand: Command {
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
 
             query.printWarnings(in: answer)
-            if answer["token"]?.isNull == false { throw CommandExit.text(answer.shown("token")) }
+            if answer["token"]?.isNull == false {
+                printAgentCommand(for: query)
+                throw CommandExit.text(answer.shown("token"))
+            }
             throw CommandExit.text(
                 "\(query.id) is added. upstream.auth has no HMAC key, so its agents need tokens of your issuer with "
                     + "the claim piko.tenant.")
+        }
+
+        private func printAgentCommand(for query: TenantAdminRequest) {
+            // `ssh -t` and `kubectl exec -it` start a command as the leader of a session, and merge both outputs. The
+            // lines would end up in the user's token file.
+            let mayBeMerged = OpenFile.standardOutput.isTerminal && ThisProcess.isSessionLeader
+            guard OpenFile.standardError.isTerminal, !mayBeMerged else { return }
+
+            let port = (try? query.send("GET", path: "/status/overview?limit=0"))?["connect"]?["agents"]
+            let scheme = port?["tls"]?.text == "true" ? "https" : "http"
+            var url = port?["url"]?.text ?? ""
+            if url.isEmpty { url = "\(scheme)://SERVER:\(port?["port"]?.text ?? "8001")" }
+
+            let word = UntrustedText.escaped(url, for: .command)
+            let flags = "--connect.url \(word) --connect.token-file \(query.id).token"
+            Console.writeError(
+                "The customer saves the token as \(query.id).token, and runs this next to a service on port 3000:\n"
+                    + "  piko agent http \(query.id)-app 3000 \(flags)\n")
         }
 
         private func makeRequestBody(for flags: TenantCommandConfiguration) -> JSONValue {
@@ -69,9 +90,7 @@ struct TenantCommand: Command {
                 arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: false, scope: .read)
             let answer = try query.send("GET")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
-            for node in answer.items.first?["silent"]?.items.compactMap(\.text) ?? [] {
-                query.warn("no answer from \(node): its agents are not counted")
-            }
+            if let first = answer.items.first { query.warnOfSilentNodes(in: first) }
 
             var rows = answer.items.map(makeTableRow)
             let names = answer.items.map { UntrustedText.escaped($0["display_name"]?.text ?? "", for: .terminal) }
@@ -173,7 +192,16 @@ struct TenantAdminRequest {
     }
 
     func printWarnings(in answer: YAMLNode) {
-        for warning in answer["warnings"]?.items.compactMap(\.text) ?? [] { warn(warning) }
+        for warning in answer["warnings"]?.items.compactMap(\.text) ?? [] {
+            warn(answer.addingAddresses(to: warning, from: flags.server, for: .standardError))
+        }
+    }
+
+    func warnOfSilentNodes(in answer: YAMLNode) {
+        for node in answer["silent"]?.items.compactMap(\.text) ?? [] {
+            let named = answer.addingAddresses(to: node, from: flags.server, for: .standardError)
+            warn("no answer from \(named): its agents are not counted")
+        }
     }
 
     /// Writes to standard error, because standard output may hold the token.

@@ -18,9 +18,7 @@ extension TenantCommand {
                 arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: true, scope: .read)
             let answer = try query.send("GET")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
-            for node in answer["silent"]?.items.compactMap(\.text) ?? [] {
-                query.warn("no answer from \(node): its agents are not counted")
-            }
+            query.warnOfSilentNodes(in: answer)
 
             let tenant = YAMLNode(content: .sequence([List().makeTableRow(for: answer)])).printed(as: .table)
             let tokens = (answer["tokens"]?.items ?? []).map(makeTableRow)

@@ -172,7 +172,11 @@ struct InstalledService {
         if let name, name.contains(where: { "~@/".contains($0) }) {
             throw CommandExit.failure("ENDPOINT: expected no ~, @ or / for a service, got \"\(name)\"")
         }
-        if !ThisMachine.hasSystemd { throw CommandExit.failure("this machine does not run systemd") }
+        if !ThisMachine.hasSystemd {
+            let command = role == "server" ? "piko server" : "piko \(role) start"
+            throw CommandExit.failure(
+                "this machine does not run systemd; let your supervisor run '\(command) --config.path FILE' instead")
+        }
         if !ThisProcess.isRoot { throw CommandExit.failure("only root can change services; use sudo") }
         if SystemCommand.runCapturingOutput(["systemctl", "cat", unit]) == nil {
             throw CommandExit.failure(

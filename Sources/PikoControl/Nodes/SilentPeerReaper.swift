@@ -70,6 +70,7 @@ final class SilentPeerReaper {
             server.proxy.log.peer(.warn, "aborted silent connections of an unreachable node") {
                 $0.add("node_id", node)
                 $0.add("connections", aborted.count)
+                if let peer = server.node.cluster.node(node) { $0.add("addr", peer.proxyAddress) }
             }
         }
         for link in silent { link.connection.abort() }

@@ -56,11 +56,13 @@ final class DashboardHandler {
     /// Responds to `/status/problems`. A request without query parameters gets the whole list.
     func handleProblemsRequest(_ request: AdminRequest, completion: @escaping (HTTPResponse) -> Void) throws {
         let limit = try ListQuery(request.query).limit
+        let hasAddresses = request.query["with"] == "addresses"
         DashboardScopeFilter.resolve(request, on: host) { [self] scope in
-            let list = problems.list
-            guard limit != nil || scope.endpoints != nil else { return completion(.json(JSONValue(list))) }
+            let list = hasAddresses ? problems.list.withAddresses : problems.list
+            let respond = { (json: JSONValue) in completion(.json(hasAddresses ? json.adding(list.addresses) : json)) }
+            guard limit != nil || scope.endpoints != nil else { return respond(JSONValue(list)) }
             let tenants = self.tenants
-            builder.run({ .json(JSONValue(list, in: scope, limit: limit ?? .max, tenants: tenants)) }, then: completion)
+            builder.run({ JSONValue(list, in: scope, limit: limit ?? .max, tenants: tenants) }, then: respond)
         }
     }
 

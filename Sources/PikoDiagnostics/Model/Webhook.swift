@@ -85,7 +85,10 @@ struct Webhook: Equatable, Sendable {
         let text =
             switch message {
             case .found(let problem):
-                [problem.what, problem.why, problem.advice, problem.command].joined(separator: " ")
+                [
+                    problem.what, problem.why, problem.nodes.byID.isEmpty ? "" : "\(problem.nodes.text).",
+                    problem.advice, problem.command,
+                ].joined(separator: " ")
             case .solved(let text): "Solved: \(text)"
             case .more(let count): "There are \(count) more messages. See them with: piko server status problems"
             }

@@ -138,6 +138,7 @@ final class ProblemMonitor {
             isPartitioned: host.directory.isPartitioned, mass: currentOrRecentMassOutage(now: now),
             listed: problems.list.names,
             isServed: isServed)
+        list.setAddresses(nodeAddresses(in: [own] + peers))
 
         let recovered = Set(explained.keys).subtracting(list.explained)
         requests.clearFailures(at: recovered)
@@ -153,6 +154,12 @@ final class ProblemMonitor {
         for problem in changes.begun { logNewProblem(problem) }
         for problem in changes.resolved { log.info("problem solved") { $0.add("problem", problem.what) } }
         return attachment
+    }
+
+    private func nodeAddresses(in facts: [NodeDiagnosticFacts]) -> NodeAddresses {
+        let known = node.cluster.nodes.map { ($0.id, $0.proxyAddress) }.filter { !$0.1.isEmpty }
+        let lost = facts.flatMap(\.links).compactMap { link in link.address.map { (link.node, $0) } }
+        return NodeAddresses(Dictionary(known + lost) { first, _ in first })
     }
 
     private func record(_ batches: [LoopRequestOutcomes], peers: [NodeDiagnosticFacts], now: WallTime) {
@@ -231,6 +238,7 @@ final class ProblemMonitor {
         node.cluster.avoid(Set(own.links.filter { $0.port == "proxy" }.map(\.node)))
         for (index, link) in own.links.enumerated() where link.port == "gossip" {
             own.links[index].runsAt = check.hosts(ofUnreachableButRunningNode: link.node)
+            own.links[index].address = check.lastProxyAddress(of: link.node)
         }
 
         let missing = node.otherNodes.map(\.id).filter { node.clockOffset(of: $0) == nil }
@@ -338,6 +346,7 @@ final class ProblemMonitor {
             if !problem.why.isEmpty { $0.add("why", problem.why) }
             let hint = [problem.advice, problem.command].filter { !$0.isEmpty }.joined(separator: " ")
             if !hint.isEmpty { $0.add("hint", hint) }
+            if !problem.nodes.byID.isEmpty { $0.add("nodes", problem.nodes.text) }
         }
     }
 }

@@ -31,6 +31,19 @@ export async function askPage(path, parameters) {
   return {rows: await response.json(), found: Number(response.headers.get('x-total-count')), next};
 }
 
+let addresses = new Map();
+export const nodeAddress = (id) => addresses.get(id);
+
+/** A node's id with its address, because a random id does not say which machine it is. */
+export const nodeName = (id) => addresses.has(id) ? `${id} (${addresses.get(id)})` : id;
+
+/** The problems. Every view asks for their number, so the response also updates the addresses of the nodes. */
+export async function askProblems(parameters) {
+  const list = await ask('status/problems', {...parameters, with: 'addresses'});
+  addresses = new Map(Object.entries(list.addresses ?? {}));
+  return list;
+}
+
 /** The overview of this node alone, for views that show no traffic. */
 export const askNode = () => ask('status/overview', {limit: 0});
 

@@ -4,7 +4,7 @@
 // A view has `sources`, functions that each fetch one value, and `render`, which turns the values that have arrived
 // into elements. Each source is polled by itself, so one that waits for a silent node delays no other.
 
-import {ask, token} from './cluster.js';
+import {ask, askProblems, token} from './cluster.js';
 import {agentView, endpointView, tenantView} from './details.js';
 import {capital, figure, fill, find, href, make, none} from './elements.js';
 import {agentsView, endpointsView, searchView, tenantsView} from './lists.js';
@@ -42,7 +42,7 @@ function route() {
 const sharedSources = {
   // Ask until the cluster has tenants. While it has none, this request is cheap.
   hasTenants: async () => shared.hasTenants ||= (await ask('status/tenants', {limit: 0})).found > 0,
-  problemCount: async () => shared.problemCount = (await ask('status/problems', {limit: 0})).omitted,
+  problemCount: async () => shared.problemCount = (await askProblems({limit: 0})).omitted,
 };
 
 function visitURL() {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The page of one tenant, agent or endpoint.
 
-import {ask, askCluster, sum} from './cluster.js';
+import {ask, askCluster, askProblems, nodeName, sum} from './cluster.js';
 import {bytes, capital, command, count, day, duration, figure, href, joined, link, linkTo, make, none, protocols, quoted, rate, roundTrip, section, status, table} from './elements.js';
 import {accessMark, agentName, agentSteps, agentTable, endpointTable, excerpt, processID, serverURL, silentNodes, tenantStatus, usage, versions} from './lists.js';
 import {lastHour, problemList} from './overview.js';
@@ -15,7 +15,7 @@ const maxRows = 10;
 const sourcesOf = (scope) => ({
   cluster: () => askCluster({...scope, limit: maxRows}),
   fleet: () => ask('status/fleet', {...scope, limit: maxRows}),
-  problems: () => ask('status/problems', {...scope, limit: maxRows}),
+  problems: () => askProblems({...scope, limit: maxRows}),
 });
 
 function head(view, name, state, action) {
@@ -161,7 +161,7 @@ export function agentView(id, {name = '', tenant_id: tenant}) {
         facts({
           Tenant: agent.tenant_id && linkTo('tenants', agent.tenant_id), Address: agent.addr, Version: versions([agent.version], agent.outdated),
           Protocol: protocols(agent), 'Round trip': roundTrip(agent), 'Open connections': agent.online && figure(agent.open), Traffic: traffic(agent),
-          Nodes: agent.online && agent.nodes.join(', '),
+          Nodes: agent.online && agent.nodes.map(nodeName).join(', '),
         }),
         excerpt('endpoints', scope, cluster.found, cluster.endpoints, endpointTable(cluster.endpoints, ['Tenant'])),
         connectToFirst(cluster), ownHour(cluster.hour), warningList(cluster),

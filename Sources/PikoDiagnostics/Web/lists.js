@@ -2,7 +2,7 @@
 // The tables of tenants, agents and endpoints, and the search. The node filters and sorts, so the page holds one page
 // of a fleet of any size.
 
-import {ask, askCluster, askNode, sum} from './cluster.js';
+import {ask, askCluster, askNode, nodeName, sum} from './cluster.js';
 import {below, bytes, capital, command, count, figure, href, link, linkTo, linksTo, list, make, mark, none, protocols, quoted, rate, roundTrip, section, stateName, status, table} from './elements.js';
 import {askSessions, sessionExcerpt} from './sessions.js';
 
@@ -148,7 +148,7 @@ export function heading(view, parameters) {
   return make('div', {className: 'title'}, make('h2', {}, capital(view)), filters);
 }
 
-export const silentNodes = ({silent = []}) => silent.length > 0 && make('p', {className: 'odd'}, `No response from ${list(silent)}: agents there are missing or appear offline.`);
+export const silentNodes = ({silent = []}) => silent.length > 0 && make('p', {className: 'odd'}, `No response from ${list(silent.map(nodeName))}: agents there are missing or appear offline.`);
 
 export function pager(view, parameters, text, next) {
   return make('div', {className: 'pager', key: 'pager'}, make('small', {}, text),

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The views of the whole cluster: the overview, the problems and the certificates.
 
-import {ask, askCluster, sum} from './cluster.js';
+import {ask, askCluster, askProblems, nodeAddress, nodeName, sum} from './cluster.js';
 import {age, below, capital, command, count, day, duration, figure, href, link, linksTo, make, mark, none, section, since, svg, table} from './elements.js';
 import {agentFilter, endpointStates, firstAgent, tenantStates} from './lists.js';
 import {warningList} from './warnings.js';
@@ -38,7 +38,7 @@ function verdict({states, revoked_endpoints: revoked = 0}) {
 }
 
 export const problemsView = () => ({
-  sources: {problems: () => ask('status/problems', {limit: 100}), cluster: () => askCluster({limit: 0})},
+  sources: {problems: () => askProblems({limit: 100}), cluster: () => askCluster({limit: 0})},
   render: ({problems, cluster}) => [
     make('div', {className: 'title'}, make('h2', {}, 'Problems')),
     problems && (problems.problems.length ? problemList(problems) : cluster && verdict(cluster)),
@@ -98,7 +98,7 @@ function nodeTable({nodes, version}) {
   const counted = (field) => ({overview}) => overview && figure(overview[field]);
   const isMixed = nodes.some(({overview}) => overview && overview.version !== version);
   const columns = [
-    {title: 'Node', className: 'name', cell: ({id, overview}) => [id, below(isMixed && overview?.version)]},
+    {title: 'Node', className: 'name', cell: ({id, overview}) => [id, ' ', make('code', {}, nodeAddress(id)), below(isMixed && overview?.version)]},
     {title: 'State', cell: nodeState},
     {title: 'Tunnels', className: 'number', cell: counted('tunnels')},
     {title: 'Clients', className: 'number wide', cell: counted('clients')},
@@ -119,7 +119,7 @@ function nodeTable({nodes, version}) {
 
 export const overviewView = () => ({
   sources: {
-    problems: () => ask('status/problems', {limit: 5}),
+    problems: () => askProblems({limit: 5}),
     cluster: () => askCluster({limit: 0}),
     tenants: () => ask('status/tenants', {limit: 0}),
     agents: () => ask('status/fleet', {limit: 0}),
@@ -156,7 +156,7 @@ function certificateTables({overviews}) {
 
   const expires = {title: 'Expires', cell: expiry};
   const hostColumns = [{title: 'Host name', className: 'name', cell: ({host}) => host}, expires, {title: 'Source', cell: ({automatic}) => automatic ? 'Renewed by piko' : 'File'}];
-  const portColumns = [{title: 'Port', className: 'name', cell: ({port}) => port}, expires, {title: 'Node', className: 'text', cell: ({id}) => id}];
+  const portColumns = [{title: 'Port', className: 'name', cell: ({port}) => port}, expires, {title: 'Node', className: 'text', cell: ({id}) => nodeName(id)}];
   return [
     hosts.length > 0 && section('Host names', table(hostColumns, hosts, ({host}) => host), others > 0 && make('small', {}, `The other ${figure(others)} expire later`)),
     ports.length > 0 && section('Ports', table(portColumns, ports, ({id, port}) => `${id} ${port}`)),

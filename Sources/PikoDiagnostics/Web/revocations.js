@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The list of revocations, and the dialogs that revoke, suspend and restore.
 
-import {ask, askNode} from './cluster.js';
+import {ask, askNode, nodeName} from './cluster.js';
 import {command, count, find, href, list, make, moment, none, table} from './elements.js';
 import {pageSize, pager} from './lists.js';
 
@@ -53,9 +53,9 @@ const remarks = ({known, similar, ended_agents: agents, ended_clients: clients, 
   !known && `This subject has not connected since the servers started: ${similar ? `did you mean ${similar}?` : 'check its spelling.'}`,
   keys.length && `It authenticated with the token ${list(keys)}. If others have that token, revoke it too.`,
   !kept && `This change is lost if all nodes restart: ${failure ?? 'set state_dir'}.`,
-  silent.length && `No response from ${list(silent)}, which gets the change when it is reachable again.`,
+  silent.length && `No response from ${list(silent.map(nodeName))}, which gets the change when it is reachable again.`,
   seeds?.length && `${list(seeds)} in cluster.join timed out: a node at that address may lack this change.`,
-  old.length && `But ${list(old)} does not enforce it: its version is too old, or it has no gossip keys.`,
+  old.length && `But ${list(old.map(nodeName))} does not enforce it: its version is too old, or it has no gossip keys.`,
 ].filter(Boolean);
 
 const unprotected = () => make('div', {className: 'steps'},

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The open TCP sessions of the cluster.
 
-import {askNode, askPage} from './cluster.js';
+import {askNode, askPage, nodeAddress, nodeName} from './cluster.js';
 import {below, bytes, href, link, linkTo, make, mark, none, since, table} from './elements.js';
 import {excerpt, heading, pager, query, shown} from './lists.js';
 import {proposeRevoking} from './revocations.js';
@@ -17,14 +17,13 @@ function sessionTable(rows, mayRevoke) {
   const columns = [
     {title: 'Subject', className: 'name', cell: (row) => [row.subject ?? make('span', {className: 'dim'}, 'Anonymous'), below(row.client)]},
     {title: 'Endpoint', className: 'text', cell: (row) => [linkTo('endpoints', row.endpoint_id), below(row.target)]},
-    {title: 'Tenant', className: 'wide text', cell: ({tenant_id: id}) => id && linkTo('tenants', id)},
-    {title: 'Agent', className: 'wide text', cell: agent},
-    {title: 'Node', className: 'wide text', cell: (row) => row.node_id},
+    {title: 'Agent', className: 'wide text', cell: (row) => [agent(row), below(row.tenant_id && ['Tenant ', linkTo('tenants', row.tenant_id)])]},
+    {title: 'Node', className: 'wide', cell: ({node_id: id}) => [id, below(nodeAddress(id))]},
     {title: 'State', className: 'status', cell: (row) => [
       row.interrupted ? mark('warning', 'Interrupted') : mark('online', 'Open'), below('Started ', since(Date.parse(row.since) / 1000), ' ago')]},
     {title: 'From client', className: 'number wide', cell: (row) => bytes(row.received)},
     {title: 'To client', className: 'number wide', cell: (row) => bytes(row.sent)},
-    {title: 'Request id', className: 'wide text', cell: (row) => make('code', {}, row.request_id)},
+    {title: 'Request id', className: 'wide text', cell: (row) => make('code', {className: row.request_id?.length > 20 ? '' : 'whole'}, row.request_id)},
     {title: 'Action', className: 'number', cell: ({subject}) => mayRevoke && subject && make('button', {onclick: () => proposeRevoking(subject)}, 'Revoke')},
   ];
   // Clients choose their request ids, so two rows can have the same.
@@ -35,7 +34,7 @@ function sessionTable(rows, mayRevoke) {
 function missingNodes({missing}) {
   return missing.map(({node_id: text}) => {
     const [, id, reason] = /^(.*) \((.*)\)$/s.exec(text);
-    return make('p', {className: 'odd'}, `The sessions of ${id} are missing: ${reason === 'too old' ? 'its version does not list them' : 'it did not respond'}.`);
+    return make('p', {className: 'odd'}, `The sessions of ${nodeName(id)} are missing: ${reason === 'too old' ? 'its version does not list them' : 'it did not respond'}.`);
   });
 }
 

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The recent warnings of the nodes, as sentences.
 
-import {make, moment, none, section, table} from './elements.js';
+import {nodeAddress} from './cluster.js';
+import {below, make, moment, none, section, table} from './elements.js';
 import {logSentences} from './messages.js';
 
 /** Log fields that are appended to the first sentence. */
@@ -60,7 +61,7 @@ export function warningList({overviews}) {
   };
   const columns = [
     {title: 'Time', className: 'time', cell: ({line}) => moment(line.ts)},
-    {title: 'Node', className: 'time wide', cell: ({node}) => node},
+    {title: 'Node', className: 'time wide', cell: ({node}) => [node, below(nodeAddress(node))]},
     {title: 'Warning', className: 'fill', cell: text},
   ];
   const older = groups.size > rows.length && make('small', {}, 'The logs of the nodes have older ones');

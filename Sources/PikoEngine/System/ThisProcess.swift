@@ -16,6 +16,8 @@ public enum ThisProcess {
     /// The effective user.
     public static var userID: UInt32 { cuv_process_user_id() }
     public static var isRoot: Bool { userID == 0 }
+    /// False for a command that an interactive shell has started.
+    public static var isSessionLeader: Bool { cuv_process_is_session_leader() }
     /// nil if the user has no account, as in many containers.
     public static var userName: String? { CFunctionOutput { cuv_process_user_name($0) }.text }
 

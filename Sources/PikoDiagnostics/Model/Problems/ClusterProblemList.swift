@@ -18,6 +18,7 @@ struct ClusterProblemList: Sendable {
     static let groupSize = 3
 
     var all: [Problem]
+    private(set) var addresses = NodeAddresses()
     /// The nodes that a peer reports as unreachable.
     let silentNodes: Set<String>
     let crashingNodes: Set<String>
@@ -112,6 +113,26 @@ struct ClusterProblemList: Sendable {
         where names.contains(Problem.makeProblemName(.requestsFail, subject: sum.endpoint)) && sum.isFailing {
             failing[sum.endpoint] = sum.endpointStatus
         }
+    }
+
+    mutating func setAddresses(_ addresses: NodeAddresses) {
+        self.addresses = addresses
+        for (index, problem) in all.enumerated() where problem.namesNodes {
+            let subjects = (problem.covered + [problem.name]).flatMap { $0.split(separator: " ").dropFirst() }
+            all[index].nodes = addresses.named(
+                in: "\(problem.what) \(problem.why)", subjects: Set(subjects.map(String.init)))
+        }
+    }
+
+    /// The list for people: its texts have the address of each node that they name.
+    var withAddresses: ClusterProblemList {
+        var list = self
+        for (index, problem) in all.enumerated() where !problem.nodes.byID.isEmpty {
+            var nodes = problem.nodes
+            list.all[index].what = nodes.insert(into: problem.what)
+            list.all[index].why = nodes.insert(into: problem.why)
+        }
+        return list
     }
 
     /// The entries that are shown. If there are too many, each kind and owner gets its share.

@@ -94,6 +94,8 @@ struct Problem: Equatable, Sendable {
     var tenants: Set<String> = []
     /// Whether the problem is the cluster's even if it affects only endpoints of tenants.
     var isOfCluster = false
+    /// The nodes that `what` and `why` name. These texts stay without addresses, because programs compare them.
+    var nodes = NodeAddresses()
 
     init(_ kind: Kind, subject: String, level: Level, what: String) {
         self.kind = kind
@@ -105,6 +107,16 @@ struct Problem: Equatable, Sendable {
     /// A key that identifies the problem for as long as it lasts. Records of sent alerts are stored under it in the
     /// shared table.
     var name: String { Self.makeProblemName(kind, subject: isOfStranger ? "stranger \(subject)" : subject) }
+
+    /// Whether the texts can name nodes. The others name endpoints and agents, which may be called the same.
+    var namesNodes: Bool {
+        switch kind {
+        case .agentGone, .agentRestarts, .agentOutage, .agentFails, .tunnelsCut, .serviceUnhealthy, .noAgents: false
+        case .requestsFail, .requestsUnanswered, .requestsRefused, .callerFails: false
+        case .tokenEnds, .endpointPublic, .deviceRefused: false
+        default: true
+        }
+    }
 
     static func makeProblemName(_ kind: Kind, subject: String) -> String { "\(kind.rawValue) \(subject)" }
 }
