@@ -198,7 +198,7 @@ def test_all_views_are_accessible_in_light_and_dark_and_on_a_phone(piko, browser
     page.find("summary", "globex-api").click()
     browser.execute_script(axe)
     agent = page.servers[0].page("/status/fleet")["agents"][0]["id"]
-    views = ["", "tenants", "agents", "endpoints", "problems", "certificates", "revocations", "search?search=acme",
+    views = ["", "tenants", "agents", "endpoints", "sessions", "problems", "certificates", "revocations", "search?search=acme",
              "tenants/acme", "tenants/hooli", f"agents/{agent}", "endpoints/acme-db"]
     run = """axe.run({resultTypes: ['violations']}).then(({violations}) => arguments[0](violations.filter(
         ({impact}) => ['serious', 'critical'].includes(impact)).map(({id, nodes}) => `${id} ${nodes[0].html}`)))"""

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Fixtures and helpers of test_pages.py that other tests use, too.
 
+import os
 
 from harness.usage import eventually
 
@@ -29,6 +30,10 @@ class Page:
     @property
     def text(self):
         return self.browser.execute_script("return document.body.innerText")
+
+    def picture(self, name):
+        if folder := os.environ.get("PIKO_SCREENSHOTS"):
+            self.browser.find_element("tag name", "body").screenshot(f"{folder}/{name}.png")
 
     def rows(self):
         return self.browser.execute_script("return [...document.querySelectorAll('#list tbody tr')].map((row) => row.innerText)")

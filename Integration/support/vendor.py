@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: MIT
 # A vendor's cluster with its tenants, and its dashboard in the browser.
 
-import os
 import urllib.parse
 
 from harness.fleet import OLD, Server, signed_with
@@ -69,7 +68,3 @@ class Vendor(Page):
         script = "return [...document.querySelectorAll('tbody tr')].map((row) => row.innerText)"
         eventually(lambda: any(all(text in row for text in texts) for row in self.browser.execute_script(script)),
                    what=f"a row with {texts}")
-
-    def picture(self, name):
-        if folder := os.environ.get("PIKO_SCREENSHOTS"):
-            self.browser.find_element("tag name", "body").screenshot(f"{folder}/{name}.png")
