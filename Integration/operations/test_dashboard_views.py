@@ -64,6 +64,8 @@ def test_the_views_show_what_is_wrong_and_for_whom(piko, browser, agents):
     page.row("Unreachable")
     page.picture("overview")
     assert browser.execute_script("return document.documentElement.scrollHeight <= innerHeight")
+    fit = "return [...document.querySelectorAll('nav, .panels > section')].every((one) => one.scrollWidth <= one.clientWidth)"
+    assert browser.execute_script(fit)
 
     page.visit("tenants")
     for texts in (("globex", "Degraded", "0.2.0 outdated"), ("hooli", "Never connected"), ("initech", "Offline")):

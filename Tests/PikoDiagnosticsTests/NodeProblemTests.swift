@@ -35,5 +35,8 @@ import Testing
         #expect(shown.what == "node-1 (10.0.0.1:8000) cannot reach b (10.0.0.2:8000).")
         #expect(shown.why.contains(" it has stopped"))
         #expect(list.all[0].what == "node-1 cannot reach b.")
+
+        let alert = Webhook("http://chat.test/hook")?.jsonFields(of: .found(list.all[0]), from: "node-1")
+        #expect(alert?.first?.value.contains("b is at 10.0.0.2:8000") == true)
     }
 }
