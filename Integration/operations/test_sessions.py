@@ -121,7 +121,8 @@ def test_a_session_keeps_its_row_while_it_resumes_at_other_nodes(piko, database,
 
     link.refuse()
     link.drop()
-    eventually(lambda: rows(three) == [first | {"interrupted": True}])
+    eventually(lambda: [row["interrupted"] for row in rows(three)] != [False])
+    assert rows(three) == [first | {"interrupted": True}]
     link.behind = two.proxy
     assert echoes(wire)
 
