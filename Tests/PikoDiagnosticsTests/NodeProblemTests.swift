@@ -22,7 +22,7 @@ import Testing
         #expect(try problem(links: []).advice.contains("round robin"))
         let regional = try problem(links: [.init(to: "rome", port: "gossip", since: Self.now)])
         #expect(regional.why.hasSuffix("rome is unreachable."))
-        #expect(regional.advice.isEmpty)
+        #expect(regional.advice.hasPrefix("Restore the unreachable nodes"))
     }
 
     @Test func addressesFollowNodesButNotOrdinaryWords() {

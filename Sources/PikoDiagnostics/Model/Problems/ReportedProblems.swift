@@ -117,6 +117,9 @@ extension ClusterProblemList {
                 + "set its connect.tunnels to 1."
         } else {
             problem.why += " \(formatNameList(lost)) \(lost.count == 1 ? "is" : "are") unreachable."
+            problem.advice =
+                "Restore the unreachable nodes behind the agent's URL. If there are none, balance agents by round "
+                + "robin, not by least connections (leastconn), source address or cookie."
         }
         problem.since = reports.map(\.since).min()
         return [problem]
