@@ -105,7 +105,8 @@ extension Message {
             503, "too many questions under way", "Too many requests to other nodes are in flight.", fix: "Retry.",
             shown: "too many requests to other nodes are in flight: try again"),
         .response(
-            503, "too many names are locked out: let some in again", "There are too many revocations.",
+            503, "too many names are locked out: let some in again",
+            "There are too many revocations: restore some first.",
             fix: "Restore subjects whose tokens have expired.",
             shown: "too many revocations: restore some with --undo"),
         .response(

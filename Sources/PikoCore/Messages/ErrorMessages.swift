@@ -114,7 +114,7 @@ extension Message {
     /// Authentication and access control
     static let authenticationErrors: [Message] = [
         .response(
-            400, "login failed", "The SSO login did not complete. The page says why.",
+            400, "login failed", "The SSO login did not complete. The page has the reason.",
             fix: "Allow cookies, and log in again. The server's log has details."),
         .response(
             401, "missing authorization", "The request has no token.",
@@ -398,7 +398,7 @@ extension Message {
             403, "the token does not permit the tunnel's endpoint", "A renewed token lacks the endpoint.",
             fix: "Get a token that lists the endpoint."),
         .response(
-            403, "the tunnel is no longer permitted", "The tunnel's access has ended while its token was renewed.",
+            403, "the tunnel is no longer permitted", "The tunnel's access was withdrawn during the token's renewal.",
             fix: "Check the revocations and the `serve` rules."),
         .response(
             404, "this port is for agents, not for clients", "A client has connected to the upstream port.",

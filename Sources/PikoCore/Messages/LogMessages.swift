@@ -22,14 +22,14 @@ extension Message {
         .info("stopping", "The process is stopping, and waits for open requests and connections."),
         .info("stopped", "The process has stopped."),
         .warning(
-            "stopped at once", "Stopped at once: a second signal has cut the open requests and connections.",
+            "stopped at once", "Stopped at once: a second signal has aborted the open requests and connections.",
             fix: "Send only one signal, so that they can finish."),
         .warning(
-            "grace period is over", "The grace period is over, so the open requests and connections were cut.",
+            "grace period is over", "The grace period is over, so the open requests and connections were aborted.",
             fix: "If they need longer, raise `grace_period`."),
         .warning(
             unclear: "not waiting for later work",
-            "Not waiting for later work: requests that began after the stop signal were cut.",
+            "Not waiting for later work: requests that began after the stop signal were aborted.",
             fix: "Take the process out of the load balancer before you stop it."),
         .error(
             "stopped with open resources", "The process stopped with open resources, which is a bug.",
@@ -136,7 +136,7 @@ extension Message {
             fix: "Add an access rule that allows `everyone` for its endpoint."),
         .warning(
             unclear: "name without HTTPS", "A host name gets no certificate, or no requests.",
-            fix: "Choose another name, or give it a certificate file, as `error` says."),
+            fix: "Choose another name, or give it a certificate file, as `error` suggests."),
         .warning(
             "port open to the internet", "The port {addr} is open to the internet.",
             fix: "Set the key that `set` names, or close the port with a firewall."),
@@ -199,7 +199,7 @@ extension Message {
             "service not reached", "Cannot reach the service at {addr}.",
             fix: "Start the service, or correct the listener's `addr`."),
         .warning(
-            "service speaks TLS", "The service speaks TLS, but its address does not say so.",
+            "service speaks TLS", "The service speaks TLS, but its address has the scheme `http`.",
             fix: "Use `https://` in the listener's `addr`."),
         .warning(
             "service redirects to its own address",
@@ -311,7 +311,7 @@ extension Message {
             fix: "Look up its `reason` under `piko_gossip_rejected_total` in the metrics."),
         .warning(
             unclear: "gossip is open: everybody who reaches its port can join the cluster and redirect requests",
-            "Gossip is unauthenticated: any host that reaches its port can join the cluster.",
+            "Gossip is unauthenticated: any host that reaches its port can join and redirect requests.",
             fix: "Set `secret_file`, or the key that `set` names."),
         .error(
             "another node has this node's id", "Another node at {addr} has the id of this node.",
@@ -462,14 +462,14 @@ extension Message {
     /// Devices
     static let devicesLog: [Message] = [
         .warning(
-            "no token for this device yet", "The device has not got its own token yet, and retries.",
+            "no token for this device yet", "The device has no token of its own yet, and retries.",
             fix: "Look up its `error` under Error responses."),
         .warning(
             "token not renewed", "The device's token was not renewed, and the agent retries.",
             fix: "Look up its `error` under Error responses."),
         .warning(
             unclear: "cannot keep the token of this device: it will ask again",
-            "The device's token cannot be stored, so it enrols again at each start.",
+            "The device's token cannot be stored, so it requests a new one at each start.",
             fix: "Make the directory of the token file writable, or set `connect.device_id`."),
         .warning(
             unclear: "this device can keep nothing: others could take its name",
@@ -488,7 +488,7 @@ extension Message {
         .warning(
             unclear: "two machines were one device: the later one has a name of its own",
             "A clone of a device has connected, and got a name of its own.",
-            fix: "If the clone is the real device, swap their names as the `hint` says."),
+            fix: "If the clone is the real device, swap their names with the command in `hint`."),
         .warning(
             "an old token of a device is in use",
             "An old token of a device is in use, so the device may have been cloned.",
@@ -521,7 +521,8 @@ extension Message {
             fix: "Add `-h {host} -p {port}` to the command."),
         .warning(
             "the command did not connect to the forward: pass {host} and {port} in its arguments",
-            "The command did not connect to the forward.", fix: "Pass `{host}` and `{port}` in its arguments."),
+            "The command did not connect to the forward: pass `{host}` and `{port}` in its arguments.",
+            fix: "Add the client's options for its server, such as `-h {host} -p {port}`."),
         .error(
             "standard input and output not opened", "Standard input and output cannot be opened.",
             fix: "Connect both to a pipe, a socket or a terminal."),

@@ -5,7 +5,7 @@
 ///
 /// Code that logs or responds writes the text itself, and the catalogue is keyed by it, so a request never reads the
 /// catalogue. `scripts/check-messages` finds these texts in the sources, and fails if one has no entry.
-/// `scripts/message-pages` writes the manual's pages. Both read this folder as text, so entries must be literals.
+/// `scripts/message-pages` writes the manual's pages. Both read this directory as text, so entries must be literals.
 ///
 /// `{name}` is a placeholder: in the sentence of a log message, it stands for that field of the line.
 package struct Message: Sendable {

@@ -43,7 +43,7 @@ extension Message {
             fix: "Give all nodes the same configuration, with `secret_file`.",
             texts: ["Agents need no token", "{node} allows all clients", "A server runs without its file {path}"]),
         .problem(
-            .warning, "endpoint_public", "Any client can connect to a TCP or UDP endpoint, and no rule says so.",
+            .warning, "endpoint_public", "Any client can connect to a TCP or UDP endpoint, although no rule allows it.",
             fix: "Set `secret_file`, or add an access rule for `everyone`.",
             texts: ["TCP or UDP endpoints are public: {endpoints}"]),
         .problem(
@@ -96,7 +96,7 @@ extension Message {
             texts: ["{n} of {m} requests to {endpoint} failed in the last minute"]),
         .problem(
             .either, "requests_unanswered", "Clients give up while they wait for a response.",
-            fix: "Check the place where the problem says that they wait.",
+            fix: "Check the agent or service that the problem names.",
             texts: ["Requests to {endpoint} get no response"]),
         .problem(
             .either, "requests_refused", "The service or piko refuses clients that had been served.",

@@ -29,7 +29,8 @@ struct LogText: Sendable {
         if isTerminal, let entry = Message.log.first(where: { $0.text == message }) {
             message = entry.sentence { name in
                 hidden.insert(name)
-                return fields[name] ?? "?"
+                // The placeholders of `piko forward`, such as {port}, are no fields.
+                return fields[name] ?? "{\(name)}"
             }
         }
 
