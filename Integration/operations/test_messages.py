@@ -69,6 +69,13 @@ def test_a_terminal_shows_the_sentence(tmp_path):
         assert b"configuration not changed" not in job.output
 
 
+def test_a_terminal_keeps_the_remedy_that_a_message_has(piko, service):
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    shown = in_terminal("forward", "db", "--connect.url", f"http://{node.proxy}", "--", "true")
+    assert "The command did not connect to the forward: pass {host} and {port} in its arguments." in shown
+
+
 def test_people_get_the_level_and_the_address_of_a_node_and_scripts_get_the_old_words(piko, service, browser):
     node = piko.server("--cluster.node-id", "node-1")
     peer = piko.server("--cluster.node-id", "ss2gqgo", "--cluster.join", node.gossip)
@@ -80,6 +87,8 @@ def test_people_get_the_level_and_the_address_of_a_node_and_scripts_get_the_old_
     shown, piped = in_terminal(*status), piko.run(*status)
     assert shown.startswith(f"node node-1 ({node.proxy}) is ready") and note in shown
     assert piped.out.startswith("node node-1 is ready") and note not in piped.out and note in piped.log
+    merged = in_terminal(*status, script='"$@" 2>&1 | cat')
+    assert merged.startswith("node node-1 is ready") and merged.endswith(note)
 
     eventually(lambda: json.loads(node.ask("/status/problems?with=addresses").body)["addresses"].get("ss2gqgo") == peer.proxy)
     peer.kill()

@@ -50,11 +50,9 @@ struct StatusSummaryCommand: KeyedCommand {
         let otherProblems = problems?.lines(omittingKind: "no_agents") ?? []
         let total = overview["tunnels"]?.text.flatMap { Int($0) } ?? 0
         var tunnels = Self.formatAgents(agents, total: total) ?? Self.formatNoAgents(nodes: nodes)
-        if !agents.items.isEmpty, nodes.items.count > 1 {
-            // A script may read each line below the table as a tunnel.
-            let note = "only the tunnels of this node are shown; list those of the cluster: piko server status agents"
-            if isTerminal { tunnels += "\n\(note)" } else { Console.writeError("\(note)\n") }
-        }
+        let note = "only the tunnels of this node are shown; list those of the cluster: piko server status agents"
+        let needsNote = !agents.items.isEmpty && nodes.items.count > 1
+        if needsNote, isTerminal { tunnels += "\n\(note)" }
         let impaired = Self.formatImpairedEndpoints(endpoints, counts: overview["states"])
         // Older servers do not have this page.
         let rotation = (try? page(StatusSecretsCommand.path)).flatMap {
@@ -65,7 +63,14 @@ struct StatusSummaryCommand: KeyedCommand {
             [head, tunnels, impaired, rotation ?? ""] + Self.formatNodes(nodes) + [
                 otherProblems.joined(separator: "\n")
             ]
-        throw CommandExit.text(parts.filter { !$0.isEmpty }.joined(separator: "\n\n"))
+        print(parts.filter { !$0.isEmpty }.joined(separator: "\n\n"))
+
+        // A script may read lines by their position, also with `2>&1`. So the note comes last, on standard error.
+        if needsNote, !isTerminal {
+            Console.flush()
+            Console.writeError("\n\(note)\n")
+        }
+        throw CommandExit.code(0)
     }
 
     /// Returns the node's uptime and request counts. Older nodes do not report them.
