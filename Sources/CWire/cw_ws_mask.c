@@ -10,6 +10,8 @@ typedef uint8_t block __attribute__((vector_size(64)));
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the first mask byte is to be the lowest");
 typedef uint64_t words __attribute__((vector_size(64)));
 
+enum { LONG_RUN = 1024 };
+
 /// Returns the mask for the 8 payload bytes that start at `phase`, in memory order.
 static inline uint64_t mask_word(uint32_t mask, size_t phase) {
     unsigned turn = (phase & 3) * 8;
@@ -51,6 +53,16 @@ static inline void xor_many(uint8_t *to, const uint8_t *from, size_t count, uint
 }
 
 static inline void xor_all(uint8_t *to, const uint8_t *from, size_t count, uint32_t mask, size_t phase) {
+    // Stores that cross cache lines take twice as long, so a long run first advances to the start of a line.
+    if (count >= LONG_RUN) {
+        size_t head = sizeof(block) + (-(uintptr_t)to & (sizeof(block) - 1));
+        xor_many(to, from, head, mask_word(mask, phase), mask_word(mask, phase + head));
+        to += head;
+        from += head;
+        count -= head;
+        phase += head;
+    }
+
     uint64_t word = mask_word(mask, phase);
     if (count < 8) {
         xor_few(to, from, count, word);

@@ -24,9 +24,9 @@ private func sample(_ count: Int) -> Bytes {
         #expect(bytes == ascii("Hello"))
     }
 
-    @Test("ws mask: payloads of up to 200 bytes are masked at every phase and alignment, and nothing beside them")
+    @Test("ws mask: short and long payloads are masked at every phase and alignment, and nothing beside them")
     func sizes() {
-        for count in 0...200 {
+        for count in [0...200, 1020...1160].joined() {
             let plain = sample(count), phase = count % 7, offset = count % 9
             let frame = Bytes(repeating: 0xEE, count: offset) + plain + [0xEE]
             let expected = Bytes(repeating: 0xEE, count: offset) + masked(plain, key, phase: phase) + [0xEE]
