@@ -3,6 +3,7 @@
 
 import PikoClient
 import PikoCore
+import PikoEngine
 import PikoRuntime
 import Synchronization
 
@@ -15,6 +16,19 @@ extension Log {
         write(level, "sessions cannot resume") {
             $0.add("endpoint_id", endpoint)
             $0.add("hint", "the server's response has no \(missingHeader) header")
+        }
+    }
+
+    /// Call it once, at the start. Each connection asks the kernel again, so loading the module needs no restart.
+    func warnIfRefused(congestionControl name: String) {
+        guard !name.isEmpty, let error = Connection.refusal(ofCongestionControl: name) else { return }
+        let hint: String =
+            error == .notPermitted
+            ? "add \(name) to the host's net.ipv4.tcp_allowed_congestion_control"
+            : "run 'modprobe tcp_\(name)' on the host"
+        write(.warn, "congestion control not available") {
+            $0.add("error", "connect.congestion_control: the kernel refuses \(name): \(error)")
+            $0.add("hint", hint)
         }
     }
 

@@ -270,6 +270,18 @@ public final class Connection {
 
     public var localAddress: SocketAddress? { named?.local ?? address(cuv_tcp_local_address) }
 
+    /// Selects TCP's congestion control, such as `bbr`. No effect if the kernel refuses it. Only for TCP.
+    public func setCongestionControl(_ name: String) {
+        guard let stream else { return }
+        cuv_tcp_set_congestion_control(stream, name)
+    }
+
+    /// The error with which the kernel refuses `setCongestionControl`; nil if it accepts the name.
+    public static func refusal(ofCongestionControl name: String) -> EngineError? {
+        let code: Int32 = cuv_tcp_check_congestion_control(name)
+        return code < 0 ? EngineError(code: code) : nil
+    }
+
     /// Enables keepalive probes after this long without traffic, rounded up to seconds. Only for TCP.
     public func setProbeIdle(_ idle: TimeAmount) {
         guard let stream else { return }

@@ -42,6 +42,7 @@ struct ConfigEveryKeyTests {
         "URL": ("http://h:1", ["", "h:1", "ftp://h", "http://", "http://h:x", "http://h/?q", "http://h/#f"]),
         "PROXY": ("http://h:1", ["", "ftp://h", "http://", "http://h:x", "http://h/path"]),
         "PIN": ("sha256//" + String(repeating: "A", count: 43) + "=", ["", "sha256//AAAA", "key.pem"]),
+        "ALGORITHM": ("bbr", ["", "BBR", "a b", "a_name_of_16_ch_"]),
         "WHERE": ("cluster", ["", "here"]),
         "PROTOCOL": ("tcp", ["", "sctp"]),
         "HTTP": ("h2c", ["", "h3"]),

@@ -94,6 +94,11 @@ void cuv_tcp_set_reset_if_killed(cuv_stream *stream);
 /// path, the first MiB would take longer. Linux only. No effect on other systems, or if the stream does not run on TCP.
 /// Loop thread only.
 void cuv_tcp_bound_receiving(cuv_stream *stream);
+/// Selects the congestion control of an open connection, such as "bbr". No effect if the system refuses it, or if the
+/// stream does not run on TCP. Linux only. Loop thread only.
+void cuv_tcp_set_congestion_control(cuv_stream *stream, const char *name);
+/// Returns 0, or the error with which the system refuses that. Any thread.
+int cuv_tcp_check_congestion_control(const char *name);
 /// Sets how many unsent bytes the system keeps. No effect if the stream does not run on TCP. Loop thread only.
 void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes);
 /// Sets after how many seconds of silence the system sends keep-alive probes: 1 to 32,767 instead of 60. No effect if

@@ -12,6 +12,7 @@
 #include <linux/sock_diag.h>
 #include <linux/tcp.h>
 #include <poll.h>
+#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 
@@ -46,6 +47,10 @@ void cuv_tcp_fd_set_keepalive_idle(int fd, int seconds) { set_option(fd, IPPROTO
 
 void cuv_tcp_fd_set_user_timeout(int fd, uint32_t milliseconds) {
     set_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, (int)milliseconds);
+}
+
+int cuv_tcp_fd_set_congestion_control(int fd, const char *name) {
+    return setsockopt(fd, IPPROTO_TCP, TCP_CONGESTION, name, (socklen_t)strlen(name)) < 0 ? -errno : 0;
 }
 
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked) {

@@ -58,6 +58,11 @@ size_t cuv_tcp_fd_unacknowledged(int fd) {
 }
 #endif
 
+int cuv_tcp_fd_set_congestion_control(int fd, const char *name) {
+    (void)fd, (void)name;
+    return -ENOPROTOOPT;
+}
+
 // These five only tune latency and memory. The system's own timers and buffer sizes apply instead.
 void cuv_tcp_fd_limit_retransmit_delay(int fd, int max_interval_ms) { (void)fd, (void)max_interval_ms; }
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked) { (void)fd, (void)is_locked; }

@@ -41,6 +41,8 @@ void cuv_tcp_fd_limit_retransmit_delay(int fd, int max_interval_ms);
 void cuv_tcp_fd_set_keepalive_idle(int fd, int seconds);
 /// Sets how long sent data may stay unacknowledged before the kernel closes the connection (TCP_USER_TIMEOUT).
 void cuv_tcp_fd_set_user_timeout(int fd, uint32_t milliseconds);
+/// Selects the algorithm for congestion control. Returns 0 or a negated errno.
+int cuv_tcp_fd_set_congestion_control(int fd, const char *name);
 /// Stops or resumes the growth of the receive buffer, where the system can.
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked);
 /// Sets the size of the receive buffer, which the system may cap (net.core.rmem_max), and locks it. Before the

@@ -42,6 +42,7 @@ package final class AgentProcess {
             mainThread: mainThread, file: live.file)
         return frame.status {
             live.show()
+            log.warnIfRefused(congestionControl: configuration.connect.congestionControl)
             let loops = try LoopGroup<AgentLoop>(count: configuration.engine.loops, maxDefault: 4, name: "agent")
             let placement = ListenerLoopAssigner(loops)
             let (mainThread, log, status, switchFile) = (mainThread, log, status, switchFile)

@@ -31,6 +31,7 @@ public final class ForwardProcess {
             mainThread: shared.mainThread, file: live.file)
         let status = frame.status {
             live.show()
+            log.warnIfRefused(congestionControl: configuration.connect.congestionControl)
             let loops = try LoopGroup<ForwardLoop>(count: configuration.engine.loops, maxDefault: 4, name: "forward")
             let (configuration, shared) = (configuration, shared)
             let store = TLSStore(log: log)

@@ -23,6 +23,7 @@ public struct ServerDialSettings: Sendable {
     private var headers = ConnectHeaders()
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
+    private var congestionControl: String = ""
 
     public init(url: ConfiguredURL) { self.url = url }
 
@@ -36,6 +37,7 @@ public struct ServerDialSettings: Sendable {
         tokenPins = connect.tokenPins
         headers = connect.headers
         proxy = connect.proxyURL
+        congestionControl = connect.congestionControl
     }
 
     /// Reads the token or the login; empty if there is neither.
@@ -57,6 +59,7 @@ public struct ServerDialSettings: Sendable {
         request.fields.append(("User-Agent", PikoVersion.agent))
         request.fields += headers.fields(withToken: token)
         request.tls = url.scheme == .https ? tls?() : nil
+        request.congestionControl = congestionControl
         return request
     }
 }

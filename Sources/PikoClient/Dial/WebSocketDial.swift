@@ -23,6 +23,8 @@ public struct WebSocketRequest: Sendable {
     var processStart: ContinuousClock.Instant?
     /// nil for a direct connection to the server.
     public var proxy: OutboundProxy?
+    /// As in `ServerConnectionSettings`.
+    var congestionControl: String = ""
     /// Time for the whole attempt.
     public var timeout: TimeAmount
     /// Addresses of the server that are tried after its others, because they lead to nodes that are connected already.
@@ -168,6 +170,7 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
         if carrier == .socket {
             answer.localAddress = connection.localAddress?.description
             address = connection.peerAddress
+            if !request.congestionControl.isEmpty { connection.setCongestionControl(request.congestionControl) }
             if request.proxy == nil { answer.peerAddress = address }
         }
         connection.write(head: requestHead())

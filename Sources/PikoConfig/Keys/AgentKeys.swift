@@ -89,6 +89,7 @@ extension AgentConfiguration {
                 """),
             ConfigurationKey("headers", \.headers, .connectHeaders, SharedKeys.headersHelp).unset(by: "[]").live(),
             ConfigurationKey("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp).live(),
+            SharedKeys.congestionControl(\.congestionControl),
         ]
     }
 

@@ -50,7 +50,8 @@ extension ForwardConfiguration {
             ConfigurationKey("headers", \.headers, .connectHeaders, SharedKeys.headersHelp).unset(by: "[]"),
             .init("proxy_url", \.proxyURL, .optionalProxy, SharedKeys.proxyHelp),
         ]
-        return keys.live() + SharedKeys.connectTLS.under("tls", \.tls)
+        return keys.live() + [SharedKeys.congestionControl(\.congestionControl)]
+            + SharedKeys.connectTLS.under("tls", \.tls)
     }
 }
 

@@ -162,6 +162,15 @@ enum SharedKeys {
         "Headers for an ingress with its own login, such as \"X-Api-Key: KEY\". Sent with each request to the server."
     }
 
+    static func congestionControl<Root>(_ keyPath: WritableKeyPath<Root, String>) -> ConfigurationKey<Root> {
+        ConfigurationKey(
+            "congestion_control", keyPath, .congestionControl,
+            """
+            TCP congestion control of the connections to the server. bbr sends faster across a link that loses \
+            packets. Default: the system's.
+            """)
+    }
+
     static var proxyHelp: String {
         """
         HTTP or SOCKS5 proxy to reach the server through, such as socks5://user:password@localhost:1080. Default: \

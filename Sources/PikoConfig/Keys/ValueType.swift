@@ -136,6 +136,16 @@ extension ValueType<String> {
         return type.neverEmpty()
     }
 
+    /// Linux has at most 15 bytes for the name.
+    static var congestionControl: Self {
+        let isName: (String) -> Bool = { text in
+            (1...15).contains(text.utf8.count)
+                && text.allSatisfy { $0.isASCII && ($0.isLowercase || $0.isNumber || $0 == "_") }
+        }
+        let expected: String = "the name of a TCP congestion control, such as bbr"
+        return Self("ALGORITHM", expected, read: { isName($0) ? $0 : nil }, write: { $0 })
+    }
+
     /// A node's ID or a prefix of one. Headers contain lists of IDs, so commas are not allowed.
     static var nodeID: Self {
         let expected = "visible ASCII characters without spaces and commas"

@@ -427,6 +427,10 @@ extension Message {
             "sessions cannot resume", "Sessions cannot resume, because the server's response lacks a header.",
             fix: "Let proxies pass the `x-piko-*` headers, and check `connect.resume` and versions."),
         .warning(
+            "congestion control not available",
+            "The kernel refuses `connect.congestion_control`, so connections use the host's default.",
+            fix: "Load its module on the host, for example with `modprobe tcp_bbr`."),
+        .warning(
             "using smaller TCP segments",
             "The path to the server may drop large packets, so smaller TCP segments are used.",
             fix: "Check the MTU of VPNs and routers."),

@@ -205,6 +205,7 @@ public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Se
     /// The proxy to reach the server through; nil: none. If it is not configured, `takeProxy` sets it from the
     /// environment.
     public var proxyURL: OutboundProxy?
+    public var congestionControl: String = ""
     public var tls = ClientTLSConfiguration()
 
     public init() {}

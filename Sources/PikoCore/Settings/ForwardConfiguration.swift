@@ -47,6 +47,7 @@ public struct ForwardConnectConfiguration: ServerConnectionSettings, Equatable, 
     public var resume: Duration = .seconds(120)
     /// The proxy to reach the server through, as in AgentConnectConfiguration.
     public var proxyURL: OutboundProxy?
+    public var congestionControl: String = ""
     public var tls = ClientTLSConfiguration()
 
     public init() {}

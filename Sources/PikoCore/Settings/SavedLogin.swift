@@ -91,5 +91,7 @@ public protocol ServerConnectionSettings {
     var tokenPins: KeyPins? { get set }
     var headers: ConnectHeaders { get }
     var proxyURL: OutboundProxy? { get }
+    /// TCP's algorithm for the sockets to the server, such as `bbr`. Empty: the system's.
+    var congestionControl: String { get }
     var tls: ClientTLSConfiguration { get set }
 }
