@@ -16,6 +16,7 @@
 typedef struct cuv_tcp_memory {
     bool sends_much : 1;           // the system's limit for unsent bytes was raised
     bool receives_much : 1;        // enough was read to remove the limit for received bytes
+    bool is_locked : 1;            // the kernel does not grow the receive buffer
     bool is_bounded : 1;           // cuv_tcp_bound_receiving was called
     uint32_t narrow_for : 21;      // bytes to read without throttling until a narrow buffer grows; 0: it is not narrow
     bool is_charged : 1;           // the socket counts for the budget; otherwise the fields below stay 0

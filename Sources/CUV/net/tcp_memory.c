@@ -47,9 +47,21 @@ static void limit_unsent_bytes(const cuv_tcp *tcp, int bytes) {
     setsockopt(cuv_tcp_fd(tcp), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
 }
 
-static void update_receive_lock(const cuv_tcp *tcp) {
-    const cuv_tcp_memory *memory = &tcp->memory;
+// Linux grows a receive buffer only when a round trip brings more bytes than every earlier one, and it also counts
+// those while the buffer was locked. So a buffer that has limited a long path needs a first step, or it may never grow.
+static void restart_buffer_growth(const cuv_tcp *tcp) {
+    int fd = cuv_tcp_fd(tcp);
+    if (!tcp->reading || !tcp->memory.receives_much || cuv_tcp_fd_read_path_stats(fd).shortest_us <= NEARBY_US) return;
+
+    uint32_t size = cuv_tcp_fd_read_memory(fd).receive_buffer;
+    if (size > SMALL_BUFFER && size < 2 * USUAL_BUFFER) cuv_tcp_fd_resize_receive_buffer(fd, 2 * USUAL_BUFFER, true);
+}
+
+static void update_receive_lock(cuv_tcp *tcp) {
+    cuv_tcp_memory *memory = &tcp->memory;
     bool is_locked = memory->is_held || memory->narrow_for > 0 || (memory->is_bounded && !memory->receives_much);
+    if (memory->is_locked && !is_locked) restart_buffer_growth(tcp);
+    memory->is_locked = is_locked;
     cuv_tcp_fd_lock_receive_buffer(cuv_tcp_fd(tcp), is_locked);
 }
 
