@@ -86,6 +86,7 @@ PAGE = Quantity("page", "time to fetch 30 kB on a new connection, p50", "ms", 1.
 FIRST = Quantity("time", "time to first response, p50", "ms", 1.2)
 TIME = Quantity("time", "transfer time", "ms", 1.2)
 THIN, USUAL, FAST, LOSSY = Link(2, queue_ms=96), Link(20, queue_ms=35), Link(100), Link(100, loss=1)
+LAN = Link(100, 0.2, queue_ms=2.5)
 uploads = partial(busy, uploads=True)
 LOSS_ROWS = [
     Row("8 downloads, 1 % loss", LOSSY, partial(busy, count=8, pooled=True), [small(), FULL_SPEED, PAGE]),
@@ -101,6 +102,9 @@ GROUPS = {
         Row("2 uploads, 2 Mbit/s link, HAProxy", THIN, uploads, [small(), SPEED], has_ingress=True),
         Row("2 downloads, 20 Mbit/s link", USUAL, busy, [small(), SPEED]),
         Row("2 uploads, 20 Mbit/s link, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
+    ],
+    "wan-lan": [
+        Row("2 downloads on a LAN, 0.2 ms RTT", LAN, busy, [small(3), SPEED]),
     ],
     "wan-loss": [
         *LOSS_ROWS,

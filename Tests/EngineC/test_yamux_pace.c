@@ -16,6 +16,17 @@ static void queues_hold_milliseconds(void) {
     CHECK_EQUAL(cuv_pacing_limits_for((cuv_path_stats){0}).frame, 0);
 }
 
+static void a_near_path_is_paced_only_while_it_is_saturated(void) {
+    cuv_path_stats lan = {.rate = 12500000, .segment = 1448, .shortest_us = 200, .is_saturated = true};
+    cuv_pacing_limits pace = cuv_pacing_limits_for(lan);
+    CHECK(pace.frame > 0 && pace.frame + pace.unsent <= lan.rate * 2 / 1000);
+
+    cuv_path_stats idle = lan, loopback = lan;
+    idle.is_saturated = false;
+    loopback.segment = 65483;
+    CHECK(cuv_pacing_limits_for(idle).frame == 0 && cuv_pacing_limits_for(loopback).frame == 0);
+}
+
 static void put(heard *h, size_t count) { CHECK_EQUAL(cuv_stream_write(h->stream, zeroes, count, false), 0); }
 
 // Opens a stream that fills the carrier, and has more data in its queue.
@@ -116,6 +127,7 @@ static void a_peer_that_keeps_answering_late_gets_more_time(void) {
 
 int main(void) {
     queues_hold_milliseconds();
+    a_near_path_is_paced_only_while_it_is_saturated();
     a_new_stream_goes_before_a_download();
     a_stream_is_short_again_after_a_pause();
     short_streams_do_not_starve_a_download();

@@ -51,6 +51,7 @@ typedef struct cuv_tcp {
     uint32_t turn;                 // loop iteration of the last read
     uint32_t turn_bytes;           // bytes read in that iteration
     uint8_t pieces;                // while above 0, pieces are acknowledged at once (avoid_nagle_stall)
+    uint8_t saturation;            // how often bytes lately waited for the path (tcp_pace.c)
     bool is_paced;                 // the limit for unsent bytes follows the speed of the path (tcp_pace.h)
     uint64_t read_at;              // when bytes were last read, in milliseconds of the loop's clock
     uint64_t written_at_read;      // bytes_written at the last read

@@ -3,7 +3,8 @@
 // overtaken, and a fixed limit does not suit all links: 128 KiB are no delay on loopback, but half a second at 2
 // Mbit/s. So the limits are set in time. The congestion window and the round trip give the path's rate. A frame holds
 // 3 ms of data at that rate, rounded down to whole packets. The kernel may queue 10 ms of unsent data. Both are at
-// least one packet, and never above the defaults. Near or fast paths are not paced. Linux only; elsewhere nothing
+// least one packet, and never above the defaults. Fast paths are not paced. On a near path, both hold 1 ms, and only
+// while the path is saturated: a delayed acknowledgement makes an idle one look slow. Linux only; elsewhere nothing
 // changes. Loop thread only.
 #ifndef CUV_TCP_PACE_H
 #define CUV_TCP_PACE_H
@@ -17,9 +18,10 @@ typedef struct cuv_path_stats {
     uint32_t shortest_us;   ///< shortest round trip
     uint32_t round_trip_us; ///< smoothed round trip
     uint32_t retransmitted; ///< packets that were retransmitted so far
+    bool is_saturated;      ///< bytes wait for the path
 } cuv_path_stats;
 
-/// Queue sizes for a path. Both are 0 if it is so near or so fast that the default sizes cause no delay.
+/// Queue sizes for a path. Both are 0 if it is so fast that the default sizes cause no delay.
 typedef struct cuv_pacing_limits {
     uint32_t frame;    ///< payload of one write
     uint32_t unsent;   ///< unsent bytes that the system keeps

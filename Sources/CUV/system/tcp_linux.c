@@ -124,7 +124,9 @@ cuv_path_stats cuv_tcp_fd_read_path_stats(int fd) {
     return (cuv_path_stats){
         .rate = (uint64_t)info.tcpi_snd_cwnd * info.tcpi_snd_mss * 1000000 / info.tcpi_rtt,
         .segment = info.tcpi_snd_mss, .shortest_us = info.tcpi_min_rtt, .round_trip_us = info.tcpi_rtt,
-        .retransmitted = info.tcpi_total_retrans};
+        .retransmitted = info.tcpi_total_retrans,
+        // A peer that reads slowly also leaves bytes unsent, but then none are in flight.
+        .is_saturated = info.tcpi_notsent_bytes > 0 && info.tcpi_unacked > 0};
 }
 
 cuv_peer_silence cuv_tcp_fd_read_peer_silence(int fd) {
