@@ -227,6 +227,44 @@ static void a_reader_limits_what_its_peer_sends(void) {
     end(f);
 }
 
+static void upload_as_reads(fixture *f, user *client, size_t from, size_t count) {
+    cuv_buf *read = cuv_buf_take(f->loop, CUV_SCRATCH);
+    pattern_fill(read->bytes, CUV_SCRATCH, 1, from);
+    read->end = CUV_SCRATCH;
+    cuv_offer previous = cuv_buf_offer(f->loop, (cuv_offer){.buf = read});
+    CHECK_EQUAL(cuv_stream_write(client->stream, read->bytes, count, false), 0);
+    cuv_buf_offer(f->loop, previous);
+    cuv_buf_give(f->loop, read);
+}
+
+// Each piece is a sixth of the buffer that it was read into.
+static void a_fast_peer_that_stalls_keeps_no_read_in_memory(void) {
+    enum { PIECE = CUV_SCRATCH / 6, TOTAL = 8 << 20, STALLED = 40 };
+    fixture *f = begin_pair();
+    user *client = request(f, "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 8388608\r\n\r\n");
+    user *server = &f->server.users[0];
+    await_text(f, server, "\r\n\r\n");
+    freeze_time();
+    size_t sent = 0;
+    for (; sent < TOTAL / 2; sent += CUV_SCRATCH) {
+        upload_as_reads(f, client, sent, CUV_SCRATCH);
+        while (server->body < sent + CUV_SCRATCH) turn(f->loop);
+        advance_time(1);
+    }
+
+    cuv_stream_read_stop(server->stream);
+    for (int i = 0; i < STALLED; i++, sent += PIECE) {
+        upload_as_reads(f, client, sent, PIECE);
+        turn(f->loop);
+    }
+    CHECK(cuv_loop_counts(f->loop).buffer_bytes < 2 * STALLED * PIECE);
+
+    cuv_stream_read_start(server->stream);
+    for (int i = 0; i < 1000 && server->body < sent; i++) turn(f->loop);
+    CHECK_EQUAL(server->pattern, sent);
+    end(f);
+}
+
 static void a_response_before_the_end_of_the_request_is_complete(void) {
     fixture *f = begin_pair();
     user *client = request(f, "PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\nhalf");
@@ -661,5 +699,6 @@ int main(void) {
     a_complete_response_outlives_its_session();
     only_a_length_that_was_sent_arrives();
     a_pause_within_a_grpc_message_ends_its_stream();
+    a_fast_peer_that_stalls_keeps_no_read_in_memory();   // last, because it freezes the time
     return 0;
 }

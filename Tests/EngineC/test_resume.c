@@ -207,8 +207,11 @@ static void the_bytes_of_a_large_read_are_kept_without_a_copy(void) {
     cuv_buf *scratch = w->loop->scratch;
     pattern_fill(scratch->bytes, 100000, 5, 0);
     scratch->end = 100000;
+    cuv_offer previous = cuv_buf_offer(w->loop, (cuv_offer){.buf = scratch});
     cuv_stream_write(w->ends[0].stream, scratch->bytes, 100000, false);
+    cuv_buf_offer(w->loop, previous);
     CHECK(w->loop->scratch != scratch);
+    cuv_buf_give(w->loop, scratch);
     memset(w->loop->scratch->bytes, 0, CUV_SCRATCH);
     cuv_stream_shut(w->ends[0].stream);
     write_on(&w->ends[1]);

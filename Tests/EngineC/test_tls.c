@@ -159,6 +159,20 @@ static void small_writes_of_a_turn_are_one_record_and_one_write(bool ends_with_m
     couple_end(&c);
 }
 
+static void a_large_write_is_one_write_to_the_carrier(void) {
+    static uint8_t bytes[200000];
+    couple c;
+    open_couple(&c, false, 0);
+    pattern_fill(bytes, sizeof bytes, 3, 0);
+    int writes = c.ends[0]->writes;
+    CHECK_EQUAL(cuv_stream_write(c.parties[0].stream, bytes, sizeof bytes, false), 0);
+    CHECK_EQUAL(c.ends[0]->writes - writes, 1);
+    couple_run(&c, 0);
+    CHECK_EQUAL(c.parties[1].count, sizeof bytes);
+    CHECK(memcmp(c.parties[1].bytes, bytes, sizeof bytes) == 0);
+    couple_end(&c);
+}
+
 static void many_spans_fill_whole_records(void) {
     enum { SPAN = 1000, SPANS = 50 };
     static uint8_t bytes[SPAN * SPANS];
@@ -376,6 +390,7 @@ int main(void) {
     small_writes_of_a_turn_are_one_record_and_one_write(false);
     small_writes_of_a_turn_are_one_record_and_one_write(true);
     many_spans_fill_whole_records();
+    a_large_write_is_one_write_to_the_carrier();
     what_is_written_before_the_handshake_follows_it();
     a_request_with_the_last_message_arrives_although_the_client_has_ended();
     a_reader_that_stops_is_offered_nothing_more();

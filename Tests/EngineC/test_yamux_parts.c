@@ -204,6 +204,29 @@ static void a_window_that_comes_in_one_burst_grows(void) {
     CHECK_EQUAL(w.size, 16 << 20);
 }
 
+// 1.8 MB/s across 50 ms. Each `period` begins with 50 ms in which the reader consumes nothing.
+static uint32_t size_with_gaps(uint64_t period, bool has_backlog) {
+    yamux_window w;
+    yamux_budget budget = {plenty};
+    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    yamux_window_init(&w, 0);
+    for (uint64_t now = 1; now < 10000; now++) {
+        if (now % period < 50) continue;
+        uint32_t count = now % period == 50 ? 40000 : 1800;
+        CHECK(yamux_window_receive(&w, count));
+        yamux_window_consume(&w, count);
+        yamux_window_time_reader(&w, now, has_backlog);
+        if (yamux_window_is_due(&w)) yamux_window_announce(&w, &growth, now * ms, UINT32_MAX);
+    }
+    return w.size;
+}
+
+static void a_reader_that_waits_for_lost_packets_gets_up_to_twice_the_window(void) {
+    CHECK(size_with_gaps(150, false) > 384 << 10 && size_with_gaps(150, false) <= 512 << 10);
+    CHECK_EQUAL(size_with_gaps(150, true), 256 << 10);
+    CHECK_EQUAL(size_with_gaps(20000, false), 256 << 10);
+}
+
 static void without_a_round_trip_nothing_grows(void) {
     yamux_window w;
     yamux_budget budget = {plenty};
@@ -242,5 +265,6 @@ int main(void) {
     who_answers_pings_late_has_no_larger_window_for_it();
     a_slow_reader_gives_back_what_its_window_grew_by();
     a_reader_that_goes_on_after_a_stop_gets_all();
+    a_reader_that_waits_for_lost_packets_gets_up_to_twice_the_window();
     return 0;
 }

@@ -43,6 +43,8 @@ static void begin_turn(cuv_turn *turn, uint64_t now_ms) {
     turn->began_ms = now_ms;
 }
 
+bool cuv_bucket_has_limit(const cuv_bucket *bucket) { return bucket->rate > 0; }
+
 size_t cuv_bucket_allowance(cuv_bucket *bucket, cuv_turn *turn, size_t wanted, uint64_t now_ms) {
     if (turn->link.next) return 0;
     if (bucket->rate == 0 || wanted == 0) return wanted;

@@ -16,6 +16,7 @@ typedef struct cuv_turn {
     void (*on_turn)(struct cuv_turn *turn);
 } cuv_turn;
 
+bool cuv_bucket_has_limit(const cuv_bucket *bucket);
 /// Returns how many of `wanted` bytes the user may send now. If none, it is queued, and on_turn follows.
 size_t cuv_bucket_allowance(cuv_bucket *bucket, cuv_turn *turn, size_t wanted, uint64_t now_ms);
 /// Returns whether bytes that cannot wait may be sent on credit.

@@ -222,6 +222,8 @@ bool cuv_memory_has_budget_for(const cuv_stream *stream, uint32_t count, uint32_
     return (int64_t)count * bytes <= budget.limit / 2 && bytes <= cuv_memory_buffer_limit(stream);
 }
 
+bool cuv_memory_is_relaxed(void) { return cuv_buf_is_plentiful() && !is_memory_short() && !are_sockets_tight(); }
+
 bool cuv_memory_has_headroom(const cuv_stream *stream) {
     return !is_memory_short() || !share_of_stream(stream).is_heavy;
 }

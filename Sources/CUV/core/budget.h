@@ -37,6 +37,8 @@ uint32_t cuv_memory_max_window(const cuv_stream *stream);
 bool cuv_memory_has_budget_for(const cuv_stream *stream, uint32_t count, uint32_t bytes);
 /// Returns whether the stream's account may use memory that it can do without, such as the resend copies of lanes.
 bool cuv_memory_has_headroom(const cuv_stream *stream);
+/// Returns whether the budget has no pressure at all, so that fast streams may take more memory to save CPU time.
+bool cuv_memory_is_relaxed(void);
 /// Returns whether the stream's account may begin another stream.
 bool cuv_memory_admits_stream(const cuv_stream *stream);
 

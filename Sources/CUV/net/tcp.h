@@ -7,6 +7,7 @@
 #include <sys/socket.h>
 
 #include "core/loop_uv.h"
+#include "core/rate.h"
 #include "core/stream_core.h"
 #include "cuv_tcp.h"
 #include "cuv_timer.h"
@@ -51,8 +52,10 @@ typedef struct cuv_tcp {
     uint32_t turn;                 // loop iteration of the last read
     uint32_t turn_bytes;           // bytes read in that iteration
     uint8_t pieces;                // while above 0, pieces are acknowledged at once (avoid_nagle_stall)
+    uint8_t backlog_score;         // how often the socket lately held more than a scratch buffer
     uint8_t saturation;            // how often bytes lately waited for the path (tcp_pace.c)
     bool is_paced;                 // the limit for unsent bytes follows the speed of the path (tcp_pace.h)
+    cuv_rate read_rate;            // of long reads
     uint64_t read_at;              // when bytes were last read, in milliseconds of the loop's clock
     uint64_t written_at_read;      // bytes_written at the last read
     uint64_t deadline;             // timeout of a graceful close, in milliseconds of the loop's clock

@@ -178,7 +178,8 @@ static void ask_for_ack(resumable *r) {
 static void charge_budget(resumable *r) {
     size_t unacked = r->end.is_ready ? (size_t)(r->end.sent - r->end.acked) : 0;
     const cuv_buf *partial = r->compression.partial;
-    cuv_memory_set_extra_bytes(&r->base, unacked + (partial ? partial->capacity + r->end.plain : 0));
+    size_t held = unacked + cuv_queue_pinned(&r->kept);
+    cuv_memory_set_extra_bytes(&r->base, held + (partial ? partial->capacity + r->end.plain : 0));
 }
 
 static void send_pending(resumable *r, bool more) {
@@ -562,17 +563,10 @@ void cuv_resume_refuse(cuv_stream *carrier, int reason) {
 
 // The operations of the stream.
 
-static int keep_unacknowledged(resumable *r, const cuv_span *spans, int count) {
-    cuv_buf *whole = count == 1 ? cuv_scratch_keep(r->base.loop, spans[0].bytes, spans[0].count) : NULL;
-    if (!whole) return cuv_queue_append_spans(r->base.loop, &r->kept, spans, count, 0);
-    cuv_queue_push(&r->kept, whole);
-    return 0;
-}
-
 static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, bool more) {
     resumable *r = resumable_of(stream);
     if (r->is_over) return CUV_E_CLOSED;
-    if (keep_unacknowledged(r, spans, count)) {
+    if (cuv_queue_share_spans(r->base.loop, &r->kept, spans, count, 0, CUV_BUF_MAX)) {
         fail(r, CUV_E_NO_MEMORY, CW_RESUME_ABORTED);
         return CUV_E_NO_MEMORY;
     }
@@ -630,6 +624,7 @@ static void grant_window(cuv_stream *stream, size_t bytes) {
         r->measured_ns = now;
         resume_send_control_frame(r->base.carrier, CW_RESUME_PING, now);
     }
+    r->window.fast_size = cuv_memory_is_relaxed() ? YAMUX_FAST_WINDOW : 0;
     r->end.allowed += yamux_window_announce(&r->window, &r->growth, now, max_window(stream));
     cuv_memory_record_window_credit(stream, r->window.open);
     send_ack(r);

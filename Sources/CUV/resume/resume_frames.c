@@ -16,7 +16,10 @@ size_t resume_send_buffered_data(cuv_stream *carrier, cw_resume *end, const cuv_
     }
 
     if (cw_resume_is_end_due(end)) spans[used++] = (cuv_span){last, cw_resume_put_end(end, last)};
+    cuv_loop *loop = carrier->loop;
+    cuv_offer previous = cuv_buf_offer(loop, (cuv_offer){.queue = kept});
     cuv_stream_write_spans(carrier, spans, used, more);
+    cuv_buf_offer(loop, previous);
     return count;
 }
 

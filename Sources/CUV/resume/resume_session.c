@@ -4,6 +4,7 @@
 
 #include <string.h>
 
+#include "core/rate.h"
 #include "cuv_timer.h"
 #include "resume_frames.h"
 
@@ -30,6 +31,7 @@ typedef struct resume_session {
     cuv_queue kept;               // the bytes from end.acked on, unless they are in `inline_bytes`
     cuv_timer *timer;             // exists only while an ACK is due
     uint32_t other_bytes;         // see resume_session_set_extra_bytes
+    cuv_rate rate;                // of long writes
     bool awaits_ack;              // a ping has asked the peer for an ACK
     bool is_over;
     uint8_t inline_count;
@@ -47,12 +49,27 @@ static int move_inline_bytes_to_queue(resume_session *s) {
     return error;
 }
 
+// A fast tunnel gets its ACKs within milliseconds, so it keeps views instead of copies.
+static int append_to_kept(resume_session *s, const cuv_span *spans, int count, size_t total) {
+    cuv_loop *loop = s->base.loop;
+    if (total >= CUV_SMALL_BUFFER) {
+        cuv_rate_add(&s->rate, total, cuv_loop_now_ms(loop));
+        if (cuv_rate_reaches(&s->rate, CUV_RATE_FAST, cuv_loop_now_ms(loop)) && cuv_memory_is_relaxed())
+            return cuv_queue_share_spans(loop, &s->kept, spans, count, 0, CUV_LARGE_BUFFER);
+    }
+    return cuv_queue_append_spans(loop, &s->kept, spans, count, 0);
+}
+
+static void charge_budget(resume_session *s) {
+    cuv_memory_set_extra_bytes(&s->base, s->kept.count + cuv_queue_pinned(&s->kept) + s->other_bytes);
+}
+
 static int buffer_for_resend(resume_session *s, const cuv_span *spans, int count, size_t total) {
     CUV_ASSERT(s->kept.count == 0 || s->inline_count == 0);
     if (s->kept.count + total > MAX_KEPT) return CUV_E_LIMIT;
     if (s->kept.count > 0 || s->inline_count + total > RESUME_QUIET) {
         int error = move_inline_bytes_to_queue(s);
-        return error ? error : cuv_queue_append_spans(s->base.loop, &s->kept, spans, count, 0);
+        return error ? error : append_to_kept(s, spans, count, total);
     }
 
     for (int i = 0; i < count; i++) {
@@ -143,7 +160,7 @@ static bool is_resend_buffer_full(const resume_session *s) {
 // Charges the unacknowledged bytes to the buffer budget, and requests an ACK if there are too many. Returns the queue
 // length to report to the session, which stops sending data frames at CUV_QUEUE_LOW or more.
 static size_t update_backpressure(resume_session *s) {
-    cuv_memory_set_extra_bytes(&s->base, s->kept.count + s->other_bytes);
+    charge_budget(s);
     if (!can_send(s)) return CUV_QUEUE_LOW;
 
     bool must_wait = is_resend_buffer_full(s);
@@ -327,7 +344,7 @@ void resume_session_send_discard(cuv_stream *stream, uint32_t id) {
 
 void resume_session_set_extra_bytes(cuv_stream *stream, uint32_t bytes) {
     session_of(stream)->other_bytes = bytes;
-    cuv_memory_set_extra_bytes(stream, session_of(stream)->kept.count + bytes);
+    charge_budget(session_of(stream));
 }
 
 uint32_t resume_session_written(const cuv_stream *stream) { return (uint32_t)session_of(stream)->end.written; }

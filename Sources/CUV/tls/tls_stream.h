@@ -44,6 +44,7 @@ typedef struct tls_stream {
     uint8_t turn;              // tls_turn
     bool http2;                // HTTP/2 is accepted beside HTTP/1.1
     bool handshaking;
+    bool keeps_buffers;        // OpenSSL does not free its buffers after each record
     bool fresh;                // nothing was received from the peer yet
     bool ticketed;             // a session ticket was received since OpenSSL's buffers were freed
     bool shut_due;             // half-close requested; it waits for the handshake

@@ -132,7 +132,7 @@ static void send_data_frame(yamux_lane *lane, yamux_stream *stream) {
     write_spans(lane, spans, used);
     if (session->over) return;
 
-    cuv_queue_drop(session->loop, &stream->queue, count);
+    yamux_drop_sent(stream, count);
     yamux_enlist(stream);
     yamux_try_fin(stream);
     cuv_stream_dequeue(&stream->base, count);

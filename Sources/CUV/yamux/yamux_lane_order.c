@@ -17,7 +17,7 @@ stream_lane_state *stream_get_or_create_lane_state(yamux_stream *stream) {
 
 static void charge_reorder_memory(stream_lane_state *route, int64_t change) {
     route->early_bytes += (uint32_t)change;
-    cuv_memory_set_extra_bytes(&route->stream->base, route->early_bytes);
+    yamux_charge_extra_bytes(route->stream);
 }
 
 static void drop_first_range(stream_lane_state *route) {

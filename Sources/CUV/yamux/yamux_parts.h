@@ -47,6 +47,10 @@ void yamux_protocol_error(cuv_yamux *session);
 // yamux_stream.c: the life cycle of a stream.
 /// Creates a stream and adds it to the table. Returns NULL only when out of memory.
 yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner *owner, void *ctx);
+/// Charges the memory that the stream holds besides its queued and buffered bytes.
+void yamux_charge_extra_bytes(yamux_stream *stream);
+/// Removes sent bytes from the stream's queue.
+void yamux_drop_sent(yamux_stream *stream, size_t count);
 /// Sends the stream's SYN now, if it is due.
 void yamux_put_due_syn(yamux_stream *stream);
 /// Like yamux_put_due_syn, but only if the budget is too short for a full first window.

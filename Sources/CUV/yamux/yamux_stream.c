@@ -142,10 +142,29 @@ void yamux_stream_lose(yamux_stream *stream) {
     finish(stream, 0);
 }
 
+void yamux_charge_extra_bytes(yamux_stream *stream) {
+    size_t early = stream->route ? stream->route->early_bytes : 0;
+    cuv_memory_set_extra_bytes(&stream->base, early + cuv_queue_pinned(&stream->queue));
+}
+
+void yamux_drop_sent(yamux_stream *stream, size_t count) {
+    bool had_views = stream->queue.views > 0;
+    cuv_queue_drop(stream->session->loop, &stream->queue, count);
+    if (had_views) yamux_charge_extra_bytes(stream);
+}
+
+// The peer's reader may have stalled, so only a read that the queue needs almost entirely is kept as a view. Copies
+// would leave the first buffer partly empty, too.
+static size_t max_waste(const yamux_stream *stream) {
+    if (!cuv_buf_is_plentiful()) return 0;
+    return stream->queue.first ? CUV_LARGE_BUFFER - CUV_LARGE_READ + CUV_SMALL_BUFFER / 4 : CUV_BUF_MAX;
+}
+
 static int enqueue(yamux_stream *stream, const cuv_span *spans, int count, size_t skip) {
     size_t before = stream->queue.count;
-    int error = cuv_queue_append_spans(stream->session->loop, &stream->queue, spans, count, skip);
+    int error = cuv_queue_share_spans(stream->session->loop, &stream->queue, spans, count, skip, max_waste(stream));
     cuv_stream_queue(&stream->base, stream->queue.count - before);
+    if (stream->queue.views > 0) yamux_charge_extra_bytes(stream);
     if (error == 0) yamux_enlist(stream);
     return error;
 }
@@ -205,6 +224,8 @@ static void grant(cuv_stream *base, size_t bytes) {
     yamux_stream *stream = of(base);
     if (stream->state & (YAMUX_GONE | YAMUX_PEER_FIN)) return;
     yamux_window_consume(&stream->window, bytes);
+    bool has_backlog = base->kept || (base->sink && base->sink->queued > CUV_SMALL_BUFFER);
+    yamux_window_time_reader(&stream->window, cuv_loop_now_ms(base->loop), has_backlog);
     bool is_starved = bytes == 0 && yamux_window_is_small(&stream->window);
     if (!yamux_window_is_due(&stream->window) && !is_starved) return;
     yamux_measure(stream->session);
