@@ -28,7 +28,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
 
     func acceptTLS(from client: ClientConnection, firstBytes bytes: UnsafeRawBufferPointer) -> Int? { nil }
 
-    func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
+    func resolve(_ head: RequestHead, from client: ClientConnection) -> Destination {
         client.request.id = RequestID.read(head.fields) ?? ""
         if client.namesCaller, let caller = head.fields.value(of: .xPikoCaller) {
             client.request.user = StreamAuditHeader.decodeCaller(caller) ?? ""
@@ -49,18 +49,14 @@ final class AgentRequestPhaseHooks: RequestPhases {
     func join(_ client: ClientConnection) {}
     func visibleError(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
     func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {}
-    func serviceDidFail(_ client: ClientConnection) {}
+    func recordServiceFailure(of client: ClientConnection) {}
 
     func recordDenial(of client: ClientConnection, error: StaticString) {
         audit?.recordRefusal(of: client, error: error)
     }
 
-    func serviceHealth(for client: ClientConnection) -> ServiceHealth? { nil }
-    func agentShortage(for client: ClientConnection) -> ProxyError.Cause? { nil }
-    func wantsCaller(of client: ClientConnection) -> Bool { false }
-    func agentNeedsCredentials(of client: ClientConnection) -> Bool { false }
-    func tenant(of client: ClientConnection) -> TenantCounters? { nil }
-    func overdraft(of connection: Connection) -> AnyObject? { nil }
+    func agent(behind tunnel: TunnelID) -> (any UpstreamAgent)? { nil }
+    func overdraft(of connection: Connection) -> (any ConnectionOverdraft)? { nil }
     func endSession(of client: ClientConnection, error: StaticString?) {
         sessions?.endRequest(of: client, error: error)
     }
@@ -88,10 +84,9 @@ final class AgentRequestPhaseHooks: RequestPhases {
         rewrite.removesNoLength = client.proxy.settings.speaksOnlyHTTP1
     }
 
-    func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason? { nil }
-    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter) {}
+    func writeFields(of request: ProxyRequest, forNode node: String, to writer: HeadWriter) {}
     var endpointOwners: EndpointOwners? { nil }
-    func loops(for client: ClientConnection) -> [Int] { [] }
+    func loops(for request: ProxyRequest) -> [Int] { [] }
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? { nil }
     func text(of error: ProxyError) -> StaticString { error.textOfAgent }
     func wasServed(_ endpoint: String) -> Bool { false }

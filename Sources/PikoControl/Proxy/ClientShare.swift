@@ -12,9 +12,9 @@ extension ClientConnection {
     var isLocalStream: Bool { origin.map { proxy.http2Clients[$0.client] != nil } ?? false }
 
     /// The permit with which the connection was accepted above the node's connection limit; nil if it needed none.
-    var overdraft: OverLimitConnectionPermit? {
+    var overdraft: (any ConnectionOverdraft)? {
         guard let origin else { return downstream?.attachment as? OverLimitConnectionPermit }
-        return proxy.http2Clients[origin.client]?.overdraft as? OverLimitConnectionPermit
+        return proxy.http2Clients[origin.client]?.overdraft
     }
 
     /// Sends a 503 if the response has not begun, and closes the connection.
@@ -27,7 +27,9 @@ extension ClientConnection {
 }
 
 extension ServerPhases {
-    func overdraft(of connection: Connection) -> AnyObject? { connection.attachment as? OverLimitConnectionPermit }
+    func overdraft(of connection: Connection) -> (any ConnectionOverdraft)? {
+        connection.attachment as? OverLimitConnectionPermit
+    }
 
     func applyFairShare(to client: ClientConnection, destination: Destination) -> Destination {
         guard places?.overdraftCount ?? 0 > 0, let overdraft = client.overdraft, overdraft.isOpen,

@@ -69,34 +69,35 @@ extension ServerPhases {
         node.reports.add(.wrongAddress, subject: "proxy \(peer.proxyAddress)", detail: detail, for: .minutes(1))
     }
 
-    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter) {
-        let traits = client.request.traits
+    func writeFields(of request: ProxyRequest, forNode node: String, to writer: HeadWriter) {
+        let traits = request.traits
         if traits.method.isSafe, !traits.isUpgrade { writer.append("x-piko-silence: 1\r\n") }
         writer.append("x-piko-node: ")
-        if !client.request.trail.isEmpty {
-            client.request.trail.withUnsafeBytes { writer.append(value: $0) }
+        if !request.trail.isEmpty {
+            request.trail.withUnsafeBytes { writer.append(value: $0) }
             writer.append(", ")
         }
-        writer.append(string: client.proxy.settings.nodeID)
+        writer.append(string: server?.node.id ?? "")
         writer.endLine()
 
         // The peer may not know this custom domain yet, so name the endpoint explicitly.
-        if client.request.resolution.site.isConfigured {
+        if request.resolution.site.isConfigured {
+            let endpoint = request.resolution.site.endpoint
             writer.append("x-piko-endpoint: ")
             // Header values lose trailing spaces, which would change the route. So omit such a route: the peer finds it
             // from the request's path.
-            let endsWithSpace = client.endpoint.utf8.last == UInt8(ascii: " ")
-            writer.append(string: endsWithSpace ? EndpointName.withoutRoute(client.endpoint) : client.endpoint)
+            let endsWithSpace = endpoint.utf8.last == UInt8(ascii: " ")
+            writer.append(string: endsWithSpace ? EndpointName.withoutRoute(endpoint) : endpoint)
             writer.endLine()
         }
 
-        if !client.request.stickyAgents.isEmpty {
+        if !request.stickyAgents.isEmpty {
             writer.append("x-piko-agents: ")
-            writer.append(string: StickyAgentID.cookieValue(for: client.request.stickyAgents))
+            writer.append(string: StickyAgentID.cookieValue(for: request.stickyAgents))
             writer.endLine()
         }
 
-        if let progress = client.request.search.progress.fieldValue {
+        if let progress = request.search.progress.fieldValue {
             writer.append(lines: "x-piko-search: \(progress)\r\n")
         }
 
@@ -110,7 +111,7 @@ extension ServerPhases {
         // Send the credential, so that the peer can check it again. It goes in x-piko-authorization, which no node
         // passes to a service. An SSO login goes only to a peer that gets the x-piko-member header, because Piko 0.9
         // would pass it on to the agent.
-        if let checked = client.request.checked, checked.grant?.identity == nil || !proof.isEmpty {
+        if let checked = request.checked, checked.grant?.identity == nil || !proof.isEmpty {
             writer.append("x-piko-authorization: ")
             checked.value.withUnsafeBytes { writer.append(value: $0) }
             writer.endLine()

@@ -43,7 +43,7 @@ final class ServerPhases: RequestPhases {
 
     // MARK: What a request is for
 
-    func destination(of head: RequestHead, from client: ClientConnection) -> Destination {
+    func resolve(_ head: RequestHead, from client: ClientConnection) -> Destination {
         client.request.id = RequestID.read(head.fields) ?? RequestID.new(random.next(), random.next())
         detectPeerForwarding(of: head, from: client)
         client.resolveClientAddress(head.fields)
@@ -160,6 +160,11 @@ final class ServerPhases: RequestPhases {
     }
 
     func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {
+        if error == .upgradeRequired {
+            var handshake = HandshakeResponse()
+            handshake.exposure = exposure(to: client)
+            response.lines += handshake.lines
+        }
         guard client.request.hasHead, !client.isTCP || error.kind == .unknownHost else { return }
 
         // By default, nginx and Apache replace the host.
@@ -232,7 +237,7 @@ final class ServerPhases: RequestPhases {
             "uses", name: visit.user, at: visit.endpoint, from: visit.address.map { "\($0)" } ?? "")
     }
 
-    func serviceDidFail(_ client: ClientConnection) {
+    func recordServiceFailure(of client: ClientConnection) {
         guard let server, let tunnel = tunnel(of: client) else { return }
         client.request.record.tunnel = nil
         if tunnel.condition.isRestarting { return }
@@ -270,14 +275,7 @@ final class ServerPhases: RequestPhases {
             from: client.request.client.text, level: refusal == .loginRequired ? .info : .warn)
     }
 
-    func serviceHealth(for client: ClientConnection) -> ServiceHealth? { tunnel(of: client)?.condition.health }
-    func agentShortage(for client: ClientConnection) -> ProxyError.Cause? { tunnel(of: client)?.shortage }
-    func wantsCaller(of client: ClientConnection) -> Bool { tunnel(of: client)?.service.wantsCallers == true }
-    func tenant(of client: ClientConnection) -> TenantCounters? { tunnel(of: client)?.usage }
-
-    func agentNeedsCredentials(of client: ClientConnection) -> Bool {
-        tunnel(of: client)?.permit.allowed?.allowsClient(nil) == false
-    }
+    func agent(behind tunnel: TunnelID) -> (any UpstreamAgent)? { server?.tunnels[tunnel.session] }
 
     private func tunnel(of client: ClientConnection) -> ServerTunnel? {
         client.upstream.tunnel.flatMap { server?.tunnels[$0.session] }
@@ -297,10 +295,10 @@ final class ServerPhases: RequestPhases {
         return tunnel(of: client)?.resumes?.id == named
     }
 
-    func loops(for client: ClientConnection) -> [Int] {
-        var filter = client.isTCP ? client.resolution.filter : TunnelFilter(.http)
-        filter.target = client.request.tcp?.target.map(TargetDigest.init)
-        return node?.registry.loops(of: client.endpoint, filter: filter) ?? []
+    func loops(for request: ProxyRequest) -> [Int] {
+        var filter = request.resolution.speaks == .http ? TunnelFilter(.http) : request.resolution.filter
+        filter.target = request.tcp?.target.map(TargetDigest.init)
+        return node?.registry.loops(of: request.resolution.site.endpoint, filter: filter) ?? []
     }
 
     func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int? {
@@ -319,4 +317,10 @@ final class ServerPhases: RequestPhases {
 
     func text(of error: ProxyError) -> StaticString { error == .dialTimeout ? error.textOfAgent : error.text }
     func wasServed(_ endpoint: String) -> Bool { node?.directory.status(of: endpoint)?.state == .offline }
+}
+
+extension ServerTunnel: UpstreamAgent {
+    var serviceHealth: ServiceHealth { condition.health }
+    var wantsCallers: Bool { service.wantsCallers }
+    var needsCredentials: Bool { permit.allowed?.allowsClient(nil) == false }
 }

@@ -87,7 +87,7 @@ extension ServerPhases {
         fields.mark = tunnel?.service.mark
         fields.exposure = exposure(to: client)
         fields.path = client.streamPath
-        if client.isForwarded, tcp.mayShare, fields.listener != nil { fields.loops = loops(for: client) }
+        if client.isForwarded, tcp.mayShare, fields.listener != nil { fields.loops = loops(for: client.request) }
 
         let answer = tcp.upgradeResponse(with: fields)
         client.writeResponseFrameHeader(count: answer.utf8.count)

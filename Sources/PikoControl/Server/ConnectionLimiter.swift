@@ -130,7 +130,7 @@ final class ConnectionLimiter: Sendable {
 
 /// Marks a connection that was provisionally accepted above the limit (an "overdraft"). Its first request decides
 /// whether it stays open. The connection retains this object.
-final class OverLimitConnectionPermit: Sendable {
+final class OverLimitConnectionPermit: ConnectionOverdraft, Sendable {
     private let limiter: ConnectionLimiter
     private let isSettled = Atomic(false)
     /// The connection's per-client slot. It is kept here, because this object is the connection's only attachment.

@@ -61,7 +61,7 @@ final class ConnectionFairShare: Sendable {
 
     /// Decides whether a connection that was accepted above the limit may stay open. If so, another one may be shed.
     /// - Parameter endpoint: nil for the session of a peer, which carries the requests of all owners.
-    func admit(_ overdraft: OverLimitConnectionPermit, to endpoint: String?) -> Bool {
+    func admit(_ overdraft: any ConnectionOverdraft, to endpoint: String?) -> Bool {
         let isFull = limiter.excess >= 0
         if isFull, let owner = endpoint.map(owners.owner(of:)),
             largest.withLock({ Deadline.now < $0.end && $0.owners.contains(owner) })

@@ -67,7 +67,7 @@ extension ServerLoop {
         var census = LoopShedCandidates()
         func add(
             _ object: AnyObject, _ endpoint: String, isIdle: Bool, _ beganAt: Deadline,
-            _ overdraft: OverLimitConnectionPermit?
+            _ overdraft: (any ConnectionOverdraft)?
         ) {
             let candidate = ShedCandidate(
                 id: ObjectIdentifier(object), owner: owners[endpoint] ?? .unknown, isIdle: isIdle, beganAt: beganAt)
@@ -85,9 +85,7 @@ extension ServerLoop {
         }
 
         for (client, endpoint) in singleOwnerHTTP2Clients(owners: owners) {
-            add(
-                client, endpoint, isIdle: client.streamCount == 0, client.beganAt,
-                client.overdraft as? OverLimitConnectionPermit)
+            add(client, endpoint, isIdle: client.streamCount == 0, client.beganAt, client.overdraft)
         }
 
         for open in relays.values { add(open.relay, open.endpoint, isIdle: false, open.beganAt, nil) }

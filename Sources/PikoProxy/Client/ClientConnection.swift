@@ -225,14 +225,17 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             upstream.connection = nil
             let wasNotAccepted = error == .refused || error == .goingAway
             if wasNotAccepted { upstreamWroteNothing() }
-            if isAgentDisabled { return handle(.upstreamDeclined(.disabled)) }
+            // A reset has no reason, but the agent has reported one just before.
+            let agent = upstream.agent(in: proxy)
+            if request.exchange.phase == .waiting, agent?.serviceHealth == .disabled {
+                return handle(.upstreamDeclined(.disabled))
+            }
             // The tunnel ended or became silent before the agent got the stream, so a buffered request may wait.
             if error == .goingAway, upstream.tunnel != nil { return handle(.upstreamDeclined(.noUpstreams)) }
-            if error == .refused, upstream.tunnel != nil {
-                proxy.phases.serviceDidFail(self)
-                // A reset has no reason, but the agent has reported this one just before.
-                if proxy.phases.serviceHealth(for: self) == .isSilent { return handle(.upstreamDeclined(.dialTimeout)) }
-                if isTCPStream, let cause = proxy.phases.agentShortage(for: self) {
+            if error == .refused, let agent {
+                proxy.phases.recordServiceFailure(of: self)
+                if agent.serviceHealth == .isSilent { return handle(.upstreamDeclined(.dialTimeout)) }
+                if isTCPStream, let cause = agent.shortage {
                     let shortage = ProxyError(.unreachable, source: .upstream, retry: .always, cause: cause)
                     return handle(.upstreamDeclined(shortage))
                 }

@@ -18,7 +18,7 @@ package final class HTTP2Client: HTTP2SessionHandler {
 
     var origin: Origin { Origin(address: address, isSecure: isSecure, client: ObjectIdentifier(self)) }
     /// nil unless the connection came beyond the limit.
-    package let overdraft: AnyObject?
+    package let overdraft: (any ConnectionOverdraft)?
     /// By the loop's clock.
     package let beganAt: Deadline
     private let address: SocketAddress?

@@ -113,7 +113,7 @@ extension ClientConnection {
         handshake.offersDatagrams = request.carries == .udp
         writer.append(lines: handshake.lines)
 
-        proxy.phases.writeFields(of: self, forNode: node, to: writer)
+        proxy.phases.writeFields(of: request, forNode: node, to: writer)
         writer.append("Connection: Upgrade\r\n\r\n")
         connection.write(writer.bytes)
     }

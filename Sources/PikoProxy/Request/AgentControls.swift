@@ -11,16 +11,10 @@ extension TokenGrant {
 }
 
 extension ClientConnection {
-    /// On a server: whether the request is waiting on a disabled agent. An agent reports that it is disabled before it
-    /// resets its streams.
-    var isAgentDisabled: Bool {
-        request.exchange.phase == .waiting && proxy.phases.serviceHealth(for: self) == .disabled
-    }
-
     /// On a server: returns the request bytes to send to an HTTP agent, with the caller's name if the agent asked for
     /// it, and with the count of earlier deliveries.
     func messageBytes(_ message: HeadWriter, addingCallerOf grant: TokenGrant?) -> UnsafeRawBufferPointer {
-        let namesCaller: Bool = grant != nil && proxy.phases.wantsCaller(of: self)
+        let namesCaller: Bool = grant != nil && upstream.agent(in: proxy)?.wantsCallers == true
         let deliveries: UInt8 = request.search.progress.deliveries
         guard namesCaller || deliveries > 0 else { return message.bytes }
 

@@ -25,7 +25,7 @@ extension ClientConnection {
             return refuse(bytes, with: fault)
         }
         let head = proxy.requestHead
-        var wanted = proxy.phases.destination(of: head, from: self)
+        var wanted = proxy.phases.resolve(head, from: self)
         if proxy.settings.checksForms, !checkFormForMethodOverride(bytes, headLength: count, destination: &wanted) {
             return 0
         }
@@ -278,7 +278,7 @@ extension ClientConnection {
         let writer = proxy.writer
         writer.clear()
         writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[..<hopPart.lowerBound]))
-        proxy.phases.writeFields(of: self, forNode: node, to: writer)
+        proxy.phases.writeFields(of: request, forNode: node, to: writer)
         if request.traits.isUpgrade || upstream.isShared {
             writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.lowerBound...]))
             return writer.bytes
@@ -373,7 +373,7 @@ extension ClientConnection {
             let response = upstream.response
             if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
                 logFailure(.warn, "upstream unreachable", cause.text)
-                proxy.phases.serviceDidFail(self)
+                proxy.phases.recordServiceFailure(of: self)
             }
             if response.status == 400 { probeAfterBadRequest() }
             if response.status >= 400, permits() { return new.count }
@@ -468,7 +468,8 @@ extension ClientConnection {
         // user's name to the service.
         let restricted = request.resolution.cachingWithCredentials
         if restricted != rewrite.caching,
-            upstream.isRaw || request.checked?.grant?.identity != nil || proxy.phases.agentNeedsCredentials(of: self)
+            upstream.isRaw || request.checked?.grant?.identity != nil
+                || upstream.agent(in: proxy)?.needsCredentials == true
         {
             rewrite.caching = restricted
         }
@@ -501,7 +502,7 @@ extension ClientConnection {
             rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
         }
         if addsChunks { rewrite.lines += "transfer-encoding: chunked\r\n" }
-        if tellsLoops { rewrite.loops = proxy.phases.loops(for: self) }
+        if tellsLoops { rewrite.loops = proxy.phases.loops(for: request) }
         // The client's node has it in its log and in the list of what is wrong.
         if request.isForwarded, let cause = upstream.cause(in: proxy.responseHead) {
             rewrite.lines += "x-piko-cause: \(cause.text)\r\n"
@@ -650,11 +651,6 @@ extension ClientConnection {
             response.lines += "x-piko-search: \(progress)\r\n"
         }
         if request.isForwarded || isUncertain, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
-        if error == .upgradeRequired {
-            var handshake = HandshakeResponse()
-            handshake.exposure = proxy.phases.exposure(to: self)
-            response.lines += handshake.lines
-        }
         // The engine turns this response into HTTP_1_1_REQUIRED.
         if error == .http1Required { response.upgrade = "HTTP/1.1" }
         proxy.phases.explain(&response, of: error, to: self)
@@ -698,7 +694,7 @@ extension ClientConnection {
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
         if response.isRefusal, kind == .nodeStream {
             // The session may have sent the request to the wrong loop.
-            response.loops = proxy.phases.loops(for: self).filter { $0 != proxy.index }
+            response.loops = proxy.phases.loops(for: request).filter { $0 != proxy.index }
         }
         request.record.isRefusal = response.isRefusal
         request.record.status = response.status

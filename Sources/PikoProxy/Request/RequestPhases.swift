@@ -42,88 +42,85 @@ package enum ClientOutcome {
     case unreadable(error: StaticString)
 }
 
-/// The rules of one end of the tunnel. One object per proxy; loop-confined.
+/// The agent behind a tunnel, as its node knows it.
+package protocol UpstreamAgent: AnyObject {
+    /// What it has last reported.
+    var serviceHealth: ServiceHealth { get }
+    /// What it lacks to dial its service, such as a local port.
+    var shortage: ProxyError.Cause? { get }
+    var wantsCallers: Bool { get }
+    /// Its `allow` list denies anonymous clients.
+    var needsCredentials: Bool { get }
+    /// The counters of its tenant.
+    var usage: TenantCounters? { get }
+}
+
+/// Marks a connection that was provisionally accepted above the node's limit.
+package protocol ConnectionOverdraft: AnyObject {
+    var isOpen: Bool { get }
+    func convertToRegularConnection()
+}
+
+/// The rules of one end of the tunnel, in the order in which a request meets them. One object per proxy; loop-confined.
+/// A hook whose name is a verb acts. The others only answer.
 package protocol RequestPhases: AnyObject {
+    // MARK: 1. Connection
+
     /// A new connection begins like TLS, or TLS has to start on it. Returns how many of its first bytes were consumed,
     /// or nil if they are to be read as HTTP.
     func acceptTLS(from client: ClientConnection, firstBytes bytes: UnsafeRawBufferPointer) -> Int?
 
+    /// The loop that should serve an HTTP/2 connection, of which these are the first bytes. nil if any can.
+    func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int?
+    func overdraft(of connection: Connection) -> (any ConnectionOverdraft)?
+
+    // MARK: 2. Head
+
     /// Settles what a request is for. Called inside didRead, before the body is read, and again if the head is read
     /// again.
-    func destination(of head: RequestHead, from client: ClientConnection) -> Destination
-
-    /// The first request of a connection has passed the policies, or not. Refuses it if the connection came beyond the
-    /// limit and cannot stay.
-    func applyFairShare(to client: ClientConnection, destination: Destination) -> Destination
-
-    /// Takes over the connection of a member or a forward that opens a yamux session.
-    func openSession(for client: ClientConnection, head: RequestHead) -> SessionOpening
-
+    func resolve(_ head: RequestHead, from client: ClientConnection) -> Destination
     /// Takes over the connection of an agent, with its head unread.
     func openTunnel(on connection: Connection)
 
-    /// An agent has accepted the stream of a TCP client: answers the client and joins both.
-    func join(_ client: ClientConnection)
+    // MARK: 3. After the policies
 
-    /// Whether the client's upstream may get its early bytes.
-    func upstreamTakesEarlyBytes(of client: ClientConnection) -> Bool
-
+    /// Refuses the first request of a connection that came beyond the limit and cannot stay.
+    func applyFairShare(to client: ClientConnection, destination: Destination) -> Destination
     /// The error to show if a request is refused.
     func visibleError(_ error: ProxyError, for head: RequestHead) -> ProxyError
+    /// Takes over the connection of a member or a forward that opens a yamux session.
+    func openSession(for client: ClientConnection, head: RequestHead) -> SessionOpening
 
-    /// An agent could not reach its service for the client, or the service has broken off.
-    func serviceDidFail(_ client: ClientConnection)
-
-    func record(_ outcome: ClientOutcome, of client: ClientConnection)
-
-    /// A client may not do what it wanted.
-    func recordDenial(of client: ClientConnection, error: StaticString)
+    // MARK: 4. Upstream
 
     /// Completes the changes to the head before it is forwarded.
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection)
-
-    /// Writes the part of the head that only another node gets: `x-piko-...` fields.
-    func writeFields(of client: ClientConnection, forNode node: String, to writer: HeadWriter)
-
-    /// nil on an agent.
     var endpointOwners: EndpointOwners? { get }
+    func agent(behind tunnel: TunnelID) -> (any UpstreamAgent)?
+    /// Writes the part of the head that only another node gets: `x-piko-...` fields.
+    func writeFields(of request: ProxyRequest, forNode node: String, to writer: HeadWriter)
+    func upstreamTakesEarlyBytes(of client: ClientConnection) -> Bool
 
-    /// Returns the loops of this process that have tunnels for the client's request, for a node that asks.
-    func loops(for client: ClientConnection) -> [Int]
+    // MARK: 5. Response
 
-    /// Returns the loop that should serve an HTTP/2 connection, of which these are the first bytes. nil if any can.
-    func loop(forHTTP2 bytes: UnsafeRawBufferPointer, on proxy: HTTPProxy) -> Int?
-
+    /// An agent has accepted the stream of a TCP client: answers the client and joins both.
+    func join(_ client: ClientConnection)
+    /// The loops of this process that have tunnels for the request, for a node that asks.
+    func loops(for request: ProxyRequest) -> [Int]
+    /// An agent could not reach its service for the client, or the service has broken off.
+    func recordServiceFailure(of client: ClientConnection)
+    /// The text of an error response.
+    func text(of error: ProxyError) -> StaticString
     /// Adds to an error response what this process knows about the mistake.
     func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection)
 
-    /// Returns the text of an error response.
-    func text(of error: ProxyError) -> StaticString
+    // MARK: 6. Record
 
+    func record(_ outcome: ClientOutcome, of client: ClientConnection)
+    /// A client may not do what it wanted.
+    func recordDenial(of client: ClientConnection, error: StaticString)
+    /// A request that has a line in an agent's audit log has ended.
+    func endSession(of client: ClientConnection, error: StaticString?)
     /// Whether an endpoint without an agent had one lately.
     func wasServed(_ endpoint: String) -> Bool
-
-    /// On a server: what the agent behind the client's upstream has last reported.
-    func serviceHealth(for client: ClientConnection) -> ServiceHealth?
-
-    /// On a server: what that agent lacks to dial its service, such as a local port.
-    func agentShortage(for client: ClientConnection) -> ProxyError.Cause?
-
-    /// On a server: whether a forward reaches a public endpoint, so that its token was not checked.
-    func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason?
-
-    /// On a server: that agent wants the name of the caller.
-    func wantsCaller(of client: ClientConnection) -> Bool
-
-    /// On a server: that agent's `allow` list denies anonymous clients.
-    func agentNeedsCredentials(of client: ClientConnection) -> Bool
-
-    /// On a server: the counters of that agent's tenant.
-    func tenant(of client: ClientConnection) -> TenantCounters?
-
-    /// On a server: what marks a connection that came beyond the limit. The proxy only retains it.
-    func overdraft(of connection: Connection) -> AnyObject?
-
-    /// On an agent: a request that has a line in the audit log has ended.
-    func endSession(of client: ClientConnection, error: StaticString?)
 }

@@ -74,7 +74,7 @@ extension ClientConnection {
         if !isTCPStream { opened.connection.startReading() }
         request.record.isMetered = opened.tunnel != nil
         incrementOpenRequests()
-        if let tenant = opened.isPrivate ? proxy.phases.tenant(of: self) : opened.tenant {
+        if let tenant = opened.isPrivate ? upstream.agent(in: proxy)?.usage : opened.tenant {
             setCountedTenant(tenant)
         }
         request.record.agent = opened.agent
@@ -132,7 +132,7 @@ extension ClientConnection {
 
     /// An agent or a peer has not passed the request on, or a peer has lost its agent.
     func recordRefusal(_ error: ProxyError) {
-        proxy.phases.serviceDidFail(self)
+        proxy.phases.recordServiceFailure(of: self)
         if error != .lost { upstreamWroteNothing() }
         if upstream.isStale { request.search.connectionWasStale() }
         receiveSearchProgress(includesLoss: error == .lost)

@@ -35,7 +35,7 @@ extension ClientConnection {
         upstream = silent.leg
         self.silent = nil
         request.record.isMetered = upstream.tunnel != nil
-        setCountedTenant(proxy.phases.tenant(of: self))
+        setCountedTenant(upstream.agent(in: proxy)?.usage)
     }
 
     func notifyPeerOfSilentUpstream() {

@@ -69,6 +69,9 @@ package struct UpstreamLeg {
     /// The request goes to another node or agent, which reads `ConnectionBasedAuth.expectation`.
     var understandsExpectation: Bool { isNode || (tunnel != nil && !isRaw) }
 
+    /// nil unless the upstream is a tunnel of this node.
+    func agent(in proxy: HTTPProxy) -> (any UpstreamAgent)? { tunnel.flatMap { proxy.phases.agent(behind: $0) } }
+
     // MARK: The response head
 
     enum Reading {
