@@ -207,7 +207,7 @@ final class ServerPhases: RequestPhases {
         rewrite.marksHTTP1 = client.request.traits.isGRPC && !client.isUntimed
         rewrite.requestID = client.request.id
         // A tunnel stream carries one request. With this header the agent ends the stream together with the response.
-        if !client.request.traits.isUpgrade, !client.needsSameUpstream { rewrite.connection = .close }
+        if !client.request.traits.isUpgrade, !client.request.exchange.endsWithUpstream { rewrite.connection = .close }
     }
 
     /// Reads which agents have answered the client before. Their services never see it.

@@ -54,8 +54,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     /// The current request. Most of it is reset when the request ends.
     package var request = ProxyRequest()
     package var upstream = UpstreamLeg()
-    /// The upstream that only this client may use, between two requests.
-    var login: PinnedUpstream?
+    var pin = UpstreamPin<OpenedUpstream>()
     /// The upstream that was set aside because it is silent.
     var silent: SilentUpstream?
     var upload: Flow?
@@ -141,7 +140,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         if connection === upstream.connection { return isTCPStream ? readTargetDialResult(bytes) : readResponse(bytes) }
         guard connection === downstream else {
-            if connection === login?.upstream.connection { pinnedUpstreamDidEnd() }
+            if connection === pin.upstream?.connection { pinnedUpstreamDidEnd() }
             return readSilentUpstream(connection, bytes: bytes)
         }
         isReading = true
@@ -182,7 +181,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             reportMissingResponse(nil)
             return handleNoResponse(.upstreamClosed)
         }
-        if connection === login?.upstream.connection { return pinnedUpstreamDidEnd() }
+        if connection === pin.upstream?.connection { return pinnedUpstreamDidEnd() }
         guard connection === downstream else { return dropIfSilentUpstream(connection) }
         switch state {
         case .idle:
@@ -250,10 +249,10 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             if !wasNotAccepted { handle(.upstreamConfirmed) }
             return handleNoResponse(.upstreamClosed)
         }
-        if connection === login?.upstream.connection { return pinnedUpstreamDidEnd() }
+        if connection === pin.upstream?.connection { return pinnedUpstreamDidEnd() }
         guard connection === downstream else { return dropIfSilentUpstream(connection) }
         if state == .exchange { handle(.clientGone) }
-        closePinnedUpstream()
+        pin.close()
         cancelWaitingRequest()
         reader.end(in: proxy)
         state = .over
@@ -266,6 +265,13 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         guard request.exchange.phase == .waiting else { return }
         upstream.suspectPool(request.endpoint)
         if upstream.isStale { request.search.connectionWasStale() }
+    }
+
+    /// The pinned upstream has ended or sent bytes that belong to no request. The client's next request would reach a
+    /// service that does not know the client, so its connection ends too.
+    private func pinnedUpstreamDidEnd() {
+        pin.close()
+        if state == .idle { close() }
     }
 
     // MARK: Between requests
@@ -324,7 +330,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     /// Closes the connection after sending what is queued.
     func close() {
-        closePinnedUpstream()
+        pin.close()
         state = .over
         deadline = .distantFuture
         downstream.close()
@@ -334,7 +340,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     /// Sends what is queued, and then shows that the response is incomplete. A node sees that from its framing, if
     /// possible: a reset would destroy what Piko 0.9 has buffered.
     private func breakOff() {
-        closePinnedUpstream()
+        pin.close()
         state = .over
         deadline = .distantFuture
         downstream.markRecordIncomplete()
@@ -358,7 +364,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package func cut() {
         if state == .exchange { return handle(.clientGone) }
         cancelWaitingRequest()
-        closePinnedUpstream()
+        pin.close()
         let hasEnded = state == .over
         state = .over
         deadline = .distantFuture
@@ -378,7 +384,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     /// The connection belongs to another handler from now on.
     func leaveProxy() {
-        closePinnedUpstream()
+        pin.close()
         state = .over
         deadline = .distantFuture
         proxy.remove(self)
@@ -386,7 +392,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     /// The connection belongs to another loop from now on.
     func didMove() {
-        closePinnedUpstream()
+        pin.close()
         state = .over
         hasMoved = true
         deadline = .distantFuture

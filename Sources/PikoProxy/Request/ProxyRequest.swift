@@ -41,7 +41,7 @@ package struct ProxyRequest: Sendable {
     package nonisolated(unsafe) var counters: EndpointCounters?
     /// Only tunnels of this node may serve the request, because another node has forwarded it.
     package var localOnly = false
-    /// The first X-Forwarded-For as sent, if the client logs in or has logged in (PinnedUpstream.swift).
+    /// The first X-Forwarded-For as sent, if the client logs in or has logged in (`UpstreamPin`).
     var forwardedFor: [UInt8] = []
     /// The nodes that the request has passed, as its sender claims. Empty if it may not be forwarded again.
     package var trail: [UInt8] = []

@@ -145,7 +145,10 @@ extension ClientConnection {
 extension ClientConnection {
     /// Rewrites the head and selects the first upstream. This may move the connection to another loop.
     private func forward(_ head: RequestHead, _ bytes: UnsafeRawBufferPointer, _ count: Int, _ buffered: Int) {
-        if request.traits.logsIn || login != nil { detectConnectionBasedAuth(head) }
+        if request.traits.logsIn || !pin.isEmpty {
+            request.forwardedFor = head.fields.value(of: .xForwardedFor).map(Array.init) ?? []
+            request.exchange.endsWithUpstream = pin.isNeeded(after: request, of: kind)
+        }
         let message = proxy.takeHeadWriter()
         let isLong = count > HTTPProxy.maxUnbudgetedHead
         if isLong { message.reserve(count + buffered + Int(request.message.bodyToCome) + Self.usualAddition) }
@@ -237,6 +240,14 @@ extension ClientConnection {
         upstream.abort(in: proxy)
     }
 
+    /// Releases the upstream after an exchange, or pins it if the client has logged in on it.
+    private func releaseUpstream(reusable: Bool) {
+        guard reusable, request.exchange.keepsClient, request.exchange.endsWithUpstream, let kept = upstream.keep()
+        else { return upstream.release(reusable: reusable) }
+        pin.keep(kept, after: request)
+        kept.connection.startReading()
+    }
+
     /// The node behind the pool is gone and will not answer. The request may still have reached it, so this is not
     /// treated as a refusal.
     func giveUp(on gone: ConnectionPool) {
@@ -287,6 +298,17 @@ extension ClientConnection {
         writer.endLine()
         writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.upperBound...]))
         return writer.bytes
+    }
+
+    /// Writes the request line and `ConnectionBasedAuth.expectation`, which has to be the first field: Piko 0.9 reads
+    /// only the first one. Returns the rest of the message.
+    private func writeRequestLineAndExpectField(of message: UnsafeRawBufferPointer, to connection: Connection)
+        -> UnsafeRawBufferPointer
+    {
+        let line = (message.firstIndex(of: UInt8(ascii: "\n")) ?? -1) + 1
+        connection.write(UnsafeRawBufferPointer(rebasing: message[..<line]), more: true)
+        connection.write("Expect: \(ConnectionBasedAuth.expectation)\r\n", more: true)
+        return UnsafeRawBufferPointer(rebasing: message[line...])
     }
 
     /// Reads more of a buffered body. Returns how many bytes were consumed.

@@ -7,7 +7,7 @@ import PikoEngine
 
 extension ClientConnection {
     func selectUpstream() {
-        if let upstream = takePinnedUpstream() { return adopt(upstream) }
+        if !pin.isEmpty, let upstream = pin.take(for: request) { return adopt(upstream) }
         // An earlier attempt must not count against the tenant's limit.
         if request.record.tenant != nil { setCountedTenant(nil) }
         // Each attempt has the whole time for its dial.
