@@ -55,8 +55,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package var request = ProxyRequest()
     package var upstream = UpstreamLeg()
     var pin = UpstreamPin<OpenedUpstream>()
-    /// The upstream that was set aside because it is silent.
-    var silent: SilentUpstream?
+    var hedge = Hedge()
     var upload: Flow?
     var download: Flow?
     /// An upstream is being dialled.
@@ -140,8 +139,12 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         if connection === upstream.connection { return isTCPStream ? readTargetDialResult(bytes) : readResponse(bytes) }
         guard connection === downstream else {
-            if connection === pin.upstream?.connection { pinnedUpstreamDidEnd() }
-            return readSilentUpstream(connection, bytes: bytes)
+            if connection === hedge.silent?.connection, Hedge.wins(with: bytes, whileOtherIs: request.exchange.phase) {
+                handle(.silentHeard)
+                return connection === upstream.connection ? readResponse(bytes) : bytes.count
+            }
+            dropSpareUpstream(connection)
+            return bytes.count
         }
         isReading = true
         let taken = readRequest(bytes)
@@ -181,8 +184,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             reportMissingResponse(nil)
             return handleNoResponse(.upstreamClosed)
         }
-        if connection === pin.upstream?.connection { return pinnedUpstreamDidEnd() }
-        guard connection === downstream else { return dropIfSilentUpstream(connection) }
+        guard connection === downstream else { return dropSpareUpstream(connection) }
         switch state {
         case .idle:
             known.hasEnded = isBackedUp && downstream.keptCount > 0
@@ -249,8 +251,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             if !wasNotAccepted { handle(.upstreamConfirmed) }
             return handleNoResponse(.upstreamClosed)
         }
-        if connection === pin.upstream?.connection { return pinnedUpstreamDidEnd() }
-        guard connection === downstream else { return dropIfSilentUpstream(connection) }
+        guard connection === downstream else { return dropSpareUpstream(connection) }
         if state == .exchange { handle(.clientGone) }
         pin.close()
         cancelWaitingRequest()
@@ -267,10 +268,12 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if upstream.isStale { request.search.connectionWasStale() }
     }
 
-    /// The pinned upstream has ended or sent bytes that belong to no request. The client's next request would reach a
-    /// service that does not know the client, so its connection ends too.
-    private func pinnedUpstreamDidEnd() {
+    /// The silent or the pinned upstream has ended, or has sent bytes that are of no use.
+    private func dropSpareUpstream(_ connection: Connection) {
+        if connection === hedge.silent?.connection { return endHedge() }
+        guard connection === pin.upstream?.connection else { return }
         pin.close()
+        // The client's next request would reach a service that does not know the client.
         if state == .idle { close() }
     }
 

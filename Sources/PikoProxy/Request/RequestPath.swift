@@ -190,7 +190,7 @@ extension ClientConnection {
         guard state == .exchange else { return }
         if case .uploadEnded(.complete) = event { request.completedAt = proxy.loop.now }
         perform(request.handle(event))
-        if silent != nil, !request.exchange.hasSilent { abortSilentUpstream() }
+        if hedge.isActive, !request.exchange.hasSilent { abortSilentUpstream() }
     }
 
     func perform(_ list: Directives) {
@@ -219,7 +219,7 @@ extension ClientConnection {
         case .abortUpstream: abortUpstream()
         case .setAside: parkSilentUpstream()
         case .takeBack: restoreSilentUpstream()
-        case .reportSilence: notifyPeerOfSilentUpstream()
+        case .reportSilence: if let head = Hedge.makeReport(for: &request) { downstream.write(head: head) }
         case .breakOffUpstream: upstream.abort(in: proxy, afterQueue: true)
         case .respond(let error, let closes): respond(error, closes: closes)
         case .respondBadBody: answer(ErrorResponse(400, "malformed chunked body"), closes: true)
@@ -251,7 +251,7 @@ extension ClientConnection {
     /// The node behind the pool is gone and will not answer. The request may still have reached it, so this is not
     /// treated as a refusal.
     func giveUp(on gone: ConnectionPool) {
-        if silent?.leg.pool === gone { silentUpstreamDidClose() }
+        if hedge.silent?.pool === gone { endHedge() }
         guard upstream.pool === gone, request.exchange.phase == .waiting else { return }
         handle(.upstreamConfirmed)
         handle(.upstreamClosed)
@@ -414,7 +414,8 @@ extension ClientConnection {
             handle(.upstreamDeclined(error))
             proxy.recycle(bytes)
         case .silent(let bytes, let count):
-            peerDidReportSilence()
+            receiveSearchProgress(includesLoss: true)
+            handle(.upstreamSilent)
             proxy.recycle(bytes)
             return bytes.taken(count)
         case .malformed(let bytes, let reason):
@@ -738,7 +739,7 @@ extension ClientConnection {
         releaseMessage()
         if upstream.connection != nil { upstream.abort(in: proxy) }
         upstream = UpstreamLeg()
-        if silent != nil { abortSilentUpstream() }
+        if hedge.isActive { abortSilentUpstream() }
         stopProgressChecks()
         request.deadlines.token = .distantFuture
         // A stream carries no other request.

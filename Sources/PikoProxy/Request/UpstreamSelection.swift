@@ -60,7 +60,7 @@ extension ClientConnection {
 
     /// The sessions of a forward are too few and too long to be balanced loosely.
     private var prefersThisLoop: Bool {
-        kind != .forwardStream && (known.requests > 0 || kind.isStream || silent != nil)
+        kind != .forwardStream && (known.requests > 0 || kind.isStream || hedge.isActive)
     }
 
     private func adopt(_ opened: OpenedUpstream) {
@@ -151,5 +151,30 @@ extension ClientConnection {
     func upstreamWroteNothing() {
         request.search.upstreamWroteNothing()
         if upload?.bytes == 0, request.message.writer != nil { handle(.uploadUntouched) }
+    }
+
+    func parkSilentUpstream() {
+        proxy.log.peer(.debug, "upstream silent, trying another one") {
+            $0.add("endpoint_id", request.endpoint)
+            $0.add("request_id", request.id)
+        }
+        hedge.park(&upstream)
+    }
+
+    func restoreSilentUpstream() {
+        guard let silent = hedge.take() else { return }
+        upstream = silent
+        request.record.isMetered = upstream.tunnel != nil
+        setCountedTenant(upstream.agent(in: proxy)?.usage)
+    }
+
+    func endHedge() {
+        abortSilentUpstream()
+        handle(.silentClosed)
+    }
+
+    func abortSilentUpstream() {
+        var silent = hedge.take()
+        silent?.abort(in: proxy)
     }
 }
