@@ -397,7 +397,10 @@ extension ClientConnection {
                 logFailure(.warn, "upstream unreachable", cause.text)
                 proxy.phases.recordServiceFailure(of: self)
             }
-            if response.status == 400 { probeAfterBadRequest() }
+            // Some TLS servers respond to plain HTTP with a 400. The probe lets the agent log a hint for them, too.
+            if response.status == 400, let pool = upstream.pool, pool.uses == 1, pool.mayNeedTLS {
+                pool.probeForTLS { _ in }
+            }
             if response.status >= 400, permits() { return new.count }
             // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
             let isFutile =
@@ -431,6 +434,20 @@ extension ClientConnection {
             proxy.recycle(bytes)
         }
         return new.count
+    }
+
+    /// The upstream gave no HTTP response. Before an agent reports that, it finds out whether the service speaks TLS.
+    func handleNoResponse(_ event: ExchangeEvent) {
+        guard request.exchange.phase == .waiting, !upstream.isPooled, let pool = upstream.pool, pool.mayNeedTLS else {
+            return handle(event)
+        }
+
+        let number = known.requests
+        upstream.abort(in: proxy)
+        pool.probeForTLS { [weak self] speaksTLS in
+            guard let self, state == .exchange, known.requests == number else { return }
+            handle(speaksTLS ? .upstreamDeclined(.speaksTLS) : event)
+        }
     }
 
     /// Answers a browser that asks whether a page of another origin may send a request, if the service has refused the

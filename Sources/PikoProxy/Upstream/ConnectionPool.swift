@@ -99,6 +99,7 @@ package final class ConnectionPool {
     /// Whether to find out if a service that fails speaks TLS.
     package var detectsTLS = false
     var tlsProbe = TLSProbe()
+    var tlsProbeDialer: Dialer?
     /// The HTTP/2 connections to a service; nil before the first one.
     private var http2: HTTP2Upstreams?
     /// nil unless the host is the name of a service.
@@ -140,7 +141,7 @@ package final class ConnectionPool {
         addresses?.stop()
         closeIdle()
         http2?.drain()
-        finishTLSProbe()
+        endTLSProbe(error: .closed)
     }
 
     /// Number of idle connections.
