@@ -67,10 +67,15 @@ final class AgentRequestPhaseHooks: RequestPhases {
         case .broken: outages?.record(AgentError(.responseBroken))
         case .abandoned(let time)
         where time >= RequestOutcomeCounters.minTimeout && !client.request.exchange.isUploading:
-            client.reportStalledResponse(to: outages)
-        case .rejected(let error, _, _) where error == .timeout: client.reportStalledResponse(to: outages)
+            reportStalledResponse(to: client)
+        case .rejected(let error, _, _) where error == .timeout: reportStalledResponse(to: client)
         default: break
         }
+    }
+
+    /// The node could not distinguish that from a slow tunnel. A stalled dial is reported by `reportStalledDial`.
+    private func reportStalledResponse(to client: ClientConnection) {
+        if client.request.record.openedAt > 0 { outages?.record(AgentError(.responseStalls)) }
     }
 
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {

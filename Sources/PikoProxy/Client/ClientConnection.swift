@@ -180,8 +180,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     package func connectionDidEnd(_ connection: Connection) {
         if connection === upstream.connection {
-            suspectPool()
-            reportMissingResponse(nil)
+            suspectUpstream(after: nil)
             return handleNoResponse(.upstreamClosed)
         }
         guard connection === downstream else { return dropSpareUpstream(connection) }
@@ -242,8 +241,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
                 }
             }
             if isTCPStream { return handle(.upstreamDeclined(error == .refused ? .refusedByAgent : .interrupted)) }
-            suspectPool()
-            reportMissingResponse(error)
+            suspectUpstream(after: error)
             // A peer that rejects our certificate reports it after the handshake (RFC 8446 4.4.2.4).
             if let error, error.isTLS { upstream.pool?.didFail(error) }
             // Only a refusal proves that the request was not received: the acknowledgement may have been lost with the
@@ -262,10 +260,12 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if !hasMoved, kind != .http2Stream { proxy.owner?.clientDidEnd() }
     }
 
-    func suspectPool() {
+    func suspectUpstream(after error: EngineError?) {
         guard request.exchange.phase == .waiting else { return }
         upstream.suspectPool(request.endpoint)
         if upstream.isStale { request.search.connectionWasStale() }
+        // A service may close an idle connection at any time.
+        if !upstream.isPooled { upstream.pool?.outages?.responseIsMissing(after: error) }
     }
 
     /// The silent or the pinned upstream has ended, or has sent bytes that are of no use.

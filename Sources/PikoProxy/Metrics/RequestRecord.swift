@@ -29,7 +29,7 @@ package struct ExchangeRecord: Sendable {
     /// The address of the agent that answered or was tried last, if it has a tunnel to this node.
     var agent: String?
     /// When the last upstream was connected, and when its response head arrived, on the clock of `started`; 0 if unset.
-    var openedAt: UInt64 = 0
+    package var openedAt: UInt64 = 0
     var answeredAt: UInt64 = 0
     /// Whether the response has a Content-Length.
     var hasLength = false

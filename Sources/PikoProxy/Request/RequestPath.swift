@@ -259,7 +259,7 @@ extension ClientConnection {
 
     /// The connection was dead before the request was sent, and so are the other idle ones of its pool.
     func loseUpstream() {
-        suspectPool()
+        suspectUpstream(after: nil)
         handle(.upstreamConfirmed)
         handle(.upstreamClosed)
     }

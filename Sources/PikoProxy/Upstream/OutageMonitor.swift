@@ -129,6 +129,13 @@ package final class OutageMonitor {
         onError(error)
     }
 
+    /// Reports that the service closed a new connection without a response. The node could not distinguish that from a
+    /// broken tunnel. TLS errors are reported like failed dials.
+    func responseIsMissing(after error: EngineError?) {
+        guard error?.isTLS != true else { return }
+        record(error.map { AgentError(.responseMissing, error: $0) } ?? AgentError(.responseMissing))
+    }
+
     /// Reports the stage at which a slow dial is stuck, because most clients give up before it times out. Call it
     /// before cancelling the dial.
     package func reportStalledDial(_ dialer: Dialer, startedAt start: Deadline) {
@@ -216,21 +223,5 @@ extension OutageMonitor: ConnectionHandler {
         guard connection === alertWait?.connection, let error else { return }
         alertWait = nil
         dialDidFail(error, facts: DialFacts(step: .tls, address: lastFailure?.facts.address), isProbe: true)
-    }
-}
-
-extension ClientConnection {
-    /// Reports that the service has not responded to this request in time. The node could not distinguish that from a
-    /// slow tunnel. A stalled dial is reported by `reportStalledDial`.
-    package func reportStalledResponse(to outages: OutageMonitor?) {
-        if request.record.openedAt > 0 { outages?.record(AgentError(.responseStalls)) }
-    }
-
-    /// Reports that the service closed without a response. The node could not distinguish that from a broken tunnel.
-    func reportMissingResponse(_ error: EngineError?) {
-        // A service may close an idle connection at any time, and TLS errors are reported like failed dials.
-        guard request.exchange.phase == .waiting, !upstream.isPooled, error?.isTLS != true else { return }
-        upstream.pool?.outages?.record(
-            error.map { AgentError(.responseMissing, error: $0) } ?? AgentError(.responseMissing))
     }
 }
