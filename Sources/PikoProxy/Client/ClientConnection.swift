@@ -56,8 +56,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package var upstream = UpstreamLeg()
     var pin = UpstreamPin<OpenedUpstream>()
     var hedge = Hedge()
-    var upload: Flow?
-    var download: Flow?
+    var flows = BodyFlows()
     /// An upstream is being dialled.
     var isSelecting = false
     /// The bytes of the current call behind a head.

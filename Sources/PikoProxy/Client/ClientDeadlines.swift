@@ -122,18 +122,18 @@ extension ClientConnection {
 
     /// Bytes of both bodies so far.
     private var bodyBytes: UInt64 {
-        request.record.requestBytes &+ request.record.responseBytes &+ (upload?.bytes ?? 0) &+ (download?.bytes ?? 0)
+        request.record.requestBytes &+ request.record.responseBytes &+ flows.bytes
     }
 
     private func pollUploadProgress() -> Bool {
-        let bytes = upload?.bytes ?? request.message.bodyToCome
+        let bytes = flows.upload?.bytes ?? request.message.bodyToCome
         defer { clocks.uploaded = bytes }
         return bytes != clocks.uploaded
     }
 
     /// Whether the upload waits for the upstream, either to read more or to send 100 Continue.
     private func uploadIsStuck() -> Bool {
-        let isAwaited = request.exchange.awaitsContinue && request.record.requestBytes + (upload?.bytes ?? 0) == 0
+        let isAwaited = request.exchange.awaitsContinue && request.record.requestBytes + (flows.upload?.bytes ?? 0) == 0
         return !pollUploadProgress() && (isAwaited || (upstream.connection?.queued ?? 0) > 0)
     }
 }

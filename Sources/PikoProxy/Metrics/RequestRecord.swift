@@ -209,8 +209,8 @@ extension ClientConnection {
     @inline(__always)
     package func addTransferredBytes(into counters: EndpointCounters?) {
         guard request.record.isMetered, !request.record.isRefusal else { return }
-        let received = request.record.requestBytes &+ (upload?.bytes ?? 0)
-        let sent = request.record.responseBytes &+ (download?.bytes ?? 0)
+        let received = request.record.requestBytes &+ (flows.upload?.bytes ?? 0)
+        let sent = request.record.responseBytes &+ (flows.download?.bytes ?? 0)
         let tenant = request.record.tenant
         request.record.meter.updateTotals(received: received, sent: sent, endpoint: counters, tenant: tenant)
     }

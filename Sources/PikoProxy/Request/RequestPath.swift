@@ -203,7 +203,7 @@ extension ClientConnection {
         case .cancelSelection: cancelSelection()
         case .sendRequest: sendRequest()
         case .startUpload: startUpload()
-        case .stopUpload: stopUpload()
+        case .stopUpload: if flows.stopUpload(record: &request.record) { downstream.startReading() }
         case .startClock:
             if sendsHeartbeats { scheduleHeartbeat() }
             setTimeout(responseTimeout)
@@ -213,8 +213,10 @@ extension ClientConnection {
         case .writeInterim: writeInterim()
         case .writeResponse(let closes): writeResponse(closes: closes)
         case .startDownload: startDownload()
-        case .stopDownload: stopDownload()
-        case .startRawCopy: startRawCopy()
+        case .stopDownload: flows.stopDownload(record: &request.record)
+        case .startRawCopy:
+            clearReadWriteDeadlines()
+            if let failure = flows.startRawCopy(between: downstream, and: upstream, handler: self) { handle(failure) }
         case .releaseUpstream(let reusable): releaseUpstream(reusable: reusable)
         case .abortUpstream: abortUpstream()
         case .setAside: parkSilentUpstream()
@@ -279,7 +281,7 @@ extension ClientConnection {
         }
         // Audited requests wait for the end of the iteration, so that one write has the lines of all of them.
         connection.write(head, more: request.exchange.isUploading || request.record.session != nil)
-        if request.exchange.isUploading { clocks.uploaded = upload?.bytes ?? request.message.bodyToCome }
+        if request.exchange.isUploading { clocks.uploaded = flows.upload?.bytes ?? request.message.bodyToCome }
     }
 
     /// The message as it is sent to another node. The connection to the node is kept alive, except for a stream or an
@@ -323,9 +325,6 @@ extension ClientConnection {
         return count
     }
 
-    private static let uploadTag = 1
-    private static let downloadTag = 2
-
     private func startUpload() {
         guard let connection = upstream.connection else { return }
         // The message is needed again only after a refusal before the body's first byte. That is not worth a long head.
@@ -334,18 +333,10 @@ extension ClientConnection {
         let framing = FlowFraming(request.traits.framing)
         let view = framing == .chunked ? proxy.settings.view : nil
         let changes = request.clientOrigin.flatMap { view?.request(from: $0) }
-        upload = Flow.start(
+        flows.upload = Flow.start(
             from: downstream, to: connection, framing: framing, editTrailer: changes?.edit(trailer:),
-            tag: Self.uploadTag, handler: self)
-        if upload == nil { handle(.uploadEnded(.sinkBroke)) }
-    }
-
-    private func stopUpload() {
-        guard let flow = upload else { return }
-        flow.stop()
-        request.record.requestBytes += flow.bytes
-        upload = nil
-        downstream.startReading()
+            tag: BodyFlows.uploadTag, handler: self)
+        if flows.upload == nil { handle(.uploadEnded(.sinkBroke)) }
     }
 
     /// Time between checks of an upload that continues after its response.
@@ -616,47 +607,23 @@ extension ClientConnection {
         guard let connection = upstream.connection,
             let flow = Flow.start(
                 from: connection, to: downstream, framing: framing, isLenient: true, keepOpen: true,
-                editTrailer: changes?.edit(trailer:), tag: Self.downloadTag, handler: self)
+                editTrailer: changes?.edit(trailer:), tag: BodyFlows.downloadTag, handler: self)
         else { return handle(.downloadEnded(.sourceBroke)) }
-        download = flow
+        flows.download = flow
         flow.limit(with: upstream.pool?.bandwidth)
         if behindHead.body.isEmpty { connection.askForMore() }
     }
 
-    private func stopDownload() {
-        guard let flow = download else { return }
-        flow.stop()
-        request.record.responseBytes += flow.bytes
-        download = nil
-    }
-
-    /// The protocol was upgraded: copies raw bytes in both directions.
-    private func startRawCopy() {
-        clearReadWriteDeadlines()
-        downstream.enableMessageTimestamps()
-        downstream.resetIfKilled()
-        upstream.connection?.resetIfKilled()
-        guard let connection = upstream.connection,
-            let up = Flow.start(
-                from: downstream, to: connection, framing: .untilEnd, tag: Self.uploadTag, handler: self)
-        else { return handle(.uploadEnded(.sinkBroke)) }
-        upload = up
-        download = Flow.start(
-            from: connection, to: downstream, framing: .untilEnd, tag: Self.downloadTag, handler: self)
-        download?.limit(with: upstream.pool?.bandwidth)
-        if download == nil { handle(.downloadEnded(.sourceBroke)) }
-    }
-
     package func flowDidEnd(tag: Int, end: FlowEnd, bytes: UInt64) {
-        if tag == Self.uploadTag {
-            upload = nil
+        if tag == BodyFlows.uploadTag {
+            flows.upload = nil
             request.record.requestBytes += bytes
             // Keep reading, to notice when the client disconnects, and so that it never waits for a broken upstream.
             if request.exchange.phase != .upgraded || end != .complete { downstream.startReading() }
             handle(.uploadEnded(BodyEnd(end)))
         } else {
-            if download?.wasRepaired == true { upstream.isDirty = true }
-            download = nil
+            if flows.download?.wasRepaired == true { upstream.isDirty = true }
+            flows.download = nil
             request.record.responseBytes += bytes
             handle(.downloadEnded(BodyEnd(end)))
         }
@@ -749,10 +716,7 @@ extension ClientConnection {
 
     /// Releases everything that belongs to the request.
     func endRequest() {
-        upload?.stop()
-        upload = nil
-        download?.stop()
-        download = nil
+        flows.stop()
         releaseMessage()
         if upstream.connection != nil { upstream.abort(in: proxy) }
         upstream = UpstreamLeg()

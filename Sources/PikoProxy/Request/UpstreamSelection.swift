@@ -150,7 +150,7 @@ extension ClientConnection {
 
     func upstreamWroteNothing() {
         request.search.upstreamWroteNothing()
-        if upload?.bytes == 0, request.message.writer != nil { handle(.uploadUntouched) }
+        if flows.upload?.bytes == 0, request.message.writer != nil { handle(.uploadUntouched) }
     }
 
     func parkSilentUpstream() {
