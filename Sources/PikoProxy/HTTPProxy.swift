@@ -172,6 +172,20 @@ package final class HTTPProxy {
         for connection in connections { visit(connection) }
     }
 
+    /// Counts the bytes that open requests have transferred so far.
+    package func addTransferredBytes() {
+        for client in connections where client.state == .exchange {
+            let counters = client.request.counters
+            client.request.record.addTransferredBytes(of: client.flows, into: counters)
+        }
+    }
+
+    /// Whether the response that is being recorded sends the client to the service's own address.
+    package func isRedirectedToService(_ client: ClientConnection) -> Bool {
+        guard let view = settings.addressView, let origin = client.request.clientOrigin else { return false }
+        return view.exposesServiceAddress(in: responseHead, to: origin)
+    }
+
     /// Nothing is heard from a tunnel's agent: requests that wait for its response try another way where possible.
     package func isSilent(_ tunnel: TunnelID) {
         for connection in connections where connection.upstream.tunnel == tunnel { connection.tunnelDidFallSilent() }

@@ -90,7 +90,7 @@ final class HTTPService: AgentService {
     }
 
     private func checkRedirect(of client: ClientConnection) {
-        guard !hasReportedRedirect, client.isRedirectedToService else { return }
+        guard !hasReportedRedirect, client.proxy.isRedirectedToService(client) else { return }
         hasReportedRedirect = true
         owner.log.named("proxy").warn("service redirects to its own address") {
             $0.add("endpoint_id", configuration.endpointID)

@@ -36,7 +36,7 @@ final class ConnectionMeter {
 extension ServerLoop {
     /// Returns the counters of this loop, after adding the bytes that open connections have transferred so far.
     func takeMetricsSnapshot() -> ProxySnapshot {
-        proxy.forEachConnection { if $0.state == .exchange { $0.addTransferredBytes(into: $0.request.counters) } }
+        proxy.addTransferredBytes()
         for open in relays.values {
             let bytes = open.relay.bytes
             open.meter?.updateTotals(received: bytes.sent, sent: bytes.received)

@@ -122,7 +122,7 @@ extension ServerPhases {
         record(.answered(status: 101), of: client)
 
         // From now on `server.join` counts the connection for its endpoint.
-        client.decrementOpenRequests()
+        client.request.stopCountingAsOpen()
         client.request.use(ResolvedRequest())
         client.leaveUpgraded()
 

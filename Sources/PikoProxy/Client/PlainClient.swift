@@ -55,7 +55,7 @@ extension ClientConnection {
         request.traits.method = .get
         request.traits.isUpgrade = true
         _ = beginExchange(0, behind: 0)
-        startRecording(arrival)
+        recorder.begin(&request, serverName: arrival.host)
         if case .nowhere(let error)? = destination { return handle(.refused(error)) }
 
         behindHead.unread = bytes
@@ -69,26 +69,6 @@ extension ClientConnection {
         downstream.stopReading()
         beginNonHTTPRequest(arrival, unread: bytes)
         return hasMoved ? bytes.count : 0
-    }
-
-    private func startRecording(_ arrival: NonHTTPClientRequest) {
-        guard startTimingIfEnabled(), let log = proxy.accessLog, log.isEnabled else { return }
-
-        var target = ReservedPath.path(to: request.endpoint, service: arrival.carries)
-        var host = arrival.host
-        var endpoint = request.endpoint
-        target.withUTF8 { target in
-            host.withUTF8 { host in
-                endpoint.withUTF8 { endpoint in
-                    let method: StaticString = "GET"
-                    let line = AccessRequest(
-                        method: UnsafeRawBufferPointer(start: method.utf8Start, count: method.utf8CodeUnitCount),
-                        target: UnsafeRawBufferPointer(target), host: UnsafeRawBufferPointer(host),
-                        endpoint: UnsafeRawBufferPointer(endpoint), minorVersion: 1)
-                    request.record.line = beginAccessLogEntry(line, in: log) { _ in }
-                }
-            }
-        }
     }
 
     /// Requests the endpoint from another node with a WebSocket upgrade, as `piko forward` does.

@@ -41,51 +41,99 @@ package struct ExchangeRecord: Sendable {
     package var tunnel: TunnelID?
     /// On an agent: the request's session in the audit log.
     package var session: AuditSession?
+
+    /// Makes the request count as open for this tenant, and no longer for the previous one.
+    mutating func count(for tenant: TenantCounters?) {
+        self.tenant?.decrementOpen()
+        self.tenant = tenant
+        tenant?.incrementOpen()
+    }
+
+    @inline(__always)
+    mutating func addTransferredBytes(of flows: BodyFlows, into counters: EndpointCounters?) {
+        guard isMetered, !isRefusal else { return }
+        let received = requestBytes &+ (flows.upload?.bytes ?? 0)
+        let sent = responseBytes &+ (flows.download?.bytes ?? 0)
+        meter.updateTotals(received: received, sent: sent, endpoint: counters, tenant: tenant)
+    }
+
+    /// A response without a length that lasts this long is probably an event stream, which ends with its service.
+    private static let minStreamTime: TimeAmount = .seconds(5)
+
+    /// What the client of an incomplete exchange got; nil if it has been recorded, or is no failure.
+    func clientOutcome(of outcome: ExchangeOutcome, after time: TimeAmount) -> ClientOutcome? {
+        if outcome == .clientGone, status == 0 { return .abandoned(after: time) }
+        let isCut = outcome == .truncated && (hasLength || time < Self.minStreamTime)
+        return status < 500 && (isCut || outcome == .badResponseBody) ? .broken(cause: outcome.text) : nil
+    }
 }
 
-extension ClientConnection {
-    func startRecording(_ head: RequestHead) {
-        guard startTimingIfEnabled(), let log = proxy.accessLog, log.isEnabled else { return }
+/// Writes a request's `ExchangeRecord`, and at its end the access log and the metrics of a proxy.
+struct RequestRecorder {
+    let proxy: HTTPProxy
+
+    /// - Parameter peer: nil if the request comes from a node.
+    func begin(_ request: inout ProxyRequest, head: RequestHead, peer: CachedRemoteAddress?) {
+        guard startTimingIfEnabled(&request), let log = proxy.accessLog, log.isEnabled else { return }
         var endpoint = request.endpoint
         request.record.line = endpoint.withUTF8 { endpoint in
-            let line = AccessRequest(
+            var line = AccessRequest(
                 method: head.method, target: head.targetAsSent, host: head.host ?? Self.noBytes,
                 endpoint: endpoint.isEmpty ? head.endpoint ?? Self.noBytes : UnsafeRawBufferPointer(endpoint),
                 minorVersion: head.traits.version == .http11 ? 1 : 0)
-            return beginAccessLogEntry(line, in: log) { visitHeaderFields(head.fields, with: $0) }
+            var client = peer == nil ? nil : request.client.host
+            if let peer, client != nil, client == peer.socket.map({ NumericAddress($0) }) {
+                line.client = peer.text  // formatted only once per connection
+                client = nil
+            }
+            return beginEntry(&line, of: request, formatting: client, in: log) { visit(head.fields, with: $0) }
         }
     }
 
-    /// Begins a line of the access log.
-    func beginAccessLogEntry(_ line: AccessRequest, in log: AccessLog, visitFields: (AccessLog.Visit) -> Void)
-        -> AccessLogEntry?
-    {
-        var line = line
+    /// For a client that speaks no HTTP.
+    func begin(_ request: inout ProxyRequest, serverName: String) {
+        guard startTimingIfEnabled(&request), let log = proxy.accessLog, log.isEnabled else { return }
+
+        var target = ReservedPath.path(to: request.endpoint, service: request.carries)
+        var host = serverName
+        var endpoint = request.endpoint
+        request.record.line = target.withUTF8 { target in
+            host.withUTF8 { host in
+                endpoint.withUTF8 { endpoint in
+                    let method: StaticString = "GET"
+                    var line = AccessRequest(
+                        method: UnsafeRawBufferPointer(start: method.utf8Start, count: method.utf8CodeUnitCount),
+                        target: UnsafeRawBufferPointer(target), host: UnsafeRawBufferPointer(host),
+                        endpoint: UnsafeRawBufferPointer(endpoint), minorVersion: 1)
+                    return beginEntry(&line, of: request, formatting: request.client.host, in: log) { _ in }
+                }
+            }
+        }
+    }
+
+    private func beginEntry(
+        _ line: inout AccessRequest, of request: ProxyRequest, formatting client: NumericAddress?, in log: AccessLog,
+        visitFields: (AccessLog.Visit) -> Void
+    ) -> AccessLogEntry? {
         line.id = request.id
         line.user = request.user
+        guard let client else { return log.begin(line, visitFields: visitFields) }
 
-        guard kind.isExternal, let host = request.client.host else { return log.begin(line, visitFields: visitFields) }
-        if request.hasHead, host == peer.socket.map({ NumericAddress($0) }) {
-            line.client = peer.text  // formatted only once per connection
-            return log.begin(line, visitFields: visitFields)
-        }
-
-        let client = SocketAddress(host)
         return withUnsafeTemporaryAllocation(byteCount: 64, alignment: 1) { text in
-            line.client = UnsafeRawBufferPointer(rebasing: text[..<client.writeHost(into: text)])
+            line.client = UnsafeRawBufferPointer(rebasing: text[..<SocketAddress(client).writeHost(into: text)])
             return log.begin(line, visitFields: visitFields)
         }
     }
 
     /// Starts the record of a refused head. Only a well-formed request line is logged.
-    func startRecording(refused bytes: UnsafeRawBufferPointer) {
+    func begin(_ request: inout ProxyRequest, refused bytes: UnsafeRawBufferPointer) {
         let line = RequestLine(bytes)
         request.traits = RequestTraits()
         request.traits.method = line?.known ?? .other
         request.record = ExchangeRecord()
         request.record.requestHeadBytes = UInt64(bytes.count)
 
-        guard startTimingIfEnabled(), let log = proxy.accessLog else { return }
+        guard startTimingIfEnabled(&request), let log = proxy.accessLog else { return }
         let refused = AccessRequest(
             method: line?.method ?? Self.noBytes, target: line?.target ?? Self.noBytes, host: Self.noBytes,
             endpoint: Self.noBytes, minorVersion: line?.version == .http10 ? 0 : 1)
@@ -95,7 +143,7 @@ extension ClientConnection {
     private static var noBytes: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: nil, count: 0) }
 
     /// Returns false if neither metrics nor the access log are enabled.
-    func startTimingIfEnabled() -> Bool {
+    private func startTimingIfEnabled(_ request: inout ProxyRequest) -> Bool {
         guard proxy.metrics != nil || proxy.accessLog != nil else { return false }
         request.record.started = EventLoop.nanoseconds
         proxy.metrics?.began()
@@ -103,7 +151,7 @@ extension ClientConnection {
     }
 
     /// Attaches the endpoint's counters to the request. Counts the request as open only if this node has the tunnel.
-    func incrementOpenRequests() {
+    func countAsOpen(_ request: inout ProxyRequest) {
         guard !request.record.isOpen, let endpoints = proxy.metrics?.endpoints else { return }
         let counters = request.counters ?? endpoints.counters(of: request.endpoint, exists: true)
         request.counters = counters
@@ -112,53 +160,41 @@ extension ClientConnection {
         counters.open += 1
     }
 
-    package func decrementOpenRequests() {
-        if request.record.tenant != nil { setCountedTenant(nil) }
-        guard request.record.isOpen else { return }
-        request.record.isOpen = false
-        request.counters?.open -= 1
-    }
-
-    /// Whether the response that is being recorded sends the client to the service's own address.
-    package var isRedirectedToService: Bool {
-        guard let view = proxy.settings.addressView, let origin = request.clientOrigin else { return false }
-        return view.exposesServiceAddress(in: proxy.responseHead, to: origin)
-    }
-
-    func recordResponse(_ response: ResponseTraits) {
-        proxy.phases.record(.answered(status: response.status), of: self)
+    /// The head of the response is in `proxy.responseHead`.
+    func recordResponse(to request: inout ProxyRequest) {
         request.record.tenant?.requests &+= 1
-        if case .length = response.framing { request.record.hasLength = true }
+        if case .length = proxy.responseHead.traits.framing { request.record.hasLength = true }
         if let entry = request.record.line {
-            proxy.accessLog?.respond(entry) { visitHeaderFields(proxy.responseHead.fields, with: $0) }
+            proxy.accessLog?.respond(entry) { visit(proxy.responseHead.fields, with: $0) }
         }
     }
 
-    private func visitHeaderFields(_ fields: HeadFields, with visitor: AccessLog.Visit) {
+    private func visit(_ fields: HeadFields, with visitor: AccessLog.Visit) {
         for index in 0..<fields.count {
             let field = fields[index]
             visitor(field.name, field.value)
         }
     }
 
-    /// A response without a length that lasts this long is probably an event stream, which ends with its service.
-    private static let minStreamTime: TimeAmount = .seconds(5)
-
-    private func recordIncompleteExchange(_ outcome: ExchangeOutcome, after time: TimeAmount) {
-        let status = request.record.status
-        if outcome == .clientGone, status == 0 { return proxy.phases.record(.abandoned(after: time), of: self) }
-
-        let isCut = outcome == .truncated && (request.record.hasLength || time < Self.minStreamTime)
-        guard status < 500, isCut || outcome == .badResponseBody else { return }
-        proxy.phases.record(.broken(cause: outcome.text), of: self)
+    func logFailure(of request: inout ProxyRequest, level: LogLevel, error: StaticString, cause: StaticString?) {
+        request.record.cause = cause
+        let lacksHTTP2 = request.traits.isGRPC && proxy.settings.speaksOnlyHTTP1
+        // People get one line for a request, which names the cause.
+        if proxy.log.isForPeople, request.record.line != nil, !lacksHTTP2 { return }
+        proxy.log.peer(level, "request failed") {
+            if !request.endpoint.isEmpty { $0.add("endpoint_id", request.endpoint) }
+            if !request.id.isEmpty { $0.add("request_id", request.id) }
+            if let agent = request.record.agent { $0.add("agent", agent) }
+            $0.add("error", String(describing: error))
+            if let cause { $0.add("cause", String(describing: cause)) }
+            if lacksHTTP2 { $0.add("hint", "gRPC servers need HTTP/2: set upstream_protocol to h2c") }
+        }
     }
 
-    func finishRecording(_ outcome: ExchangeOutcome) {
-        if request.record.session != nil { proxy.phases.endSession(of: self, error: outcome.text) }
-        let started = request.record.started
-        guard started > 0 else { return }
-        request.record.started = 0
-        let nanoseconds = EventLoop.nanoseconds &- started
+    /// Counts the end of a request. Returns its duration in nanoseconds; nil if nothing is recorded.
+    func count(_ outcome: ExchangeOutcome, of request: inout ProxyRequest, flows: BodyFlows) -> UInt64? {
+        guard request.record.started > 0 else { return nil }
+        let nanoseconds = EventLoop.nanoseconds &- request.record.started
 
         proxy.metrics?.ended(
             status: Int(request.record.status), method: request.traits.method, nanoseconds: nanoseconds,
@@ -175,14 +211,18 @@ extension ClientConnection {
                 request.record.isRefusal || request.record.node != nil && request.record.failure == nil
             // A response without a length may be an event stream, for which an early end is normal.
             let isBroken = outcome == .badResponseBody || outcome == .truncated && request.record.hasLength
-            addTransferredBytes(into: counters)
+            request.record.addTransferredBytes(of: flows, into: counters)
             counters.ended(
                 status: request.record.status, nanoseconds: nanoseconds, isPassedOn: request.isForwarded,
                 isCountedByPeer: isCountedByPeer, isBroken: isBroken)
         }
+        return nanoseconds
+    }
 
-        if outcome != .complete { recordIncompleteExchange(outcome, after: .milliseconds(nanoseconds / 1_000_000)) }
-        decrementOpenRequests()
+    func end(_ request: inout ProxyRequest, outcome: ExchangeOutcome, nanoseconds: UInt64) {
+        let started = request.record.started
+        request.record.started = 0
+        request.stopCountingAsOpen()
 
         guard let entry = request.record.line else { return }
         request.record.line = nil
@@ -198,27 +238,9 @@ extension ClientConnection {
     }
 }
 
-extension ClientConnection {
-    /// Makes the request count as open for this tenant, and no longer for the previous one.
-    func setCountedTenant(_ tenant: TenantCounters?) {
-        request.record.tenant?.decrementOpen()
-        request.record.tenant = tenant
-        tenant?.incrementOpen()
-    }
-
-    @inline(__always)
-    package func addTransferredBytes(into counters: EndpointCounters?) {
-        guard request.record.isMetered, !request.record.isRefusal else { return }
-        let received = request.record.requestBytes &+ (flows.upload?.bytes ?? 0)
-        let sent = request.record.responseBytes &+ (flows.download?.bytes ?? 0)
-        let tenant = request.record.tenant
-        request.record.meter.updateTotals(received: received, sent: sent, endpoint: counters, tenant: tenant)
-    }
-}
-
 extension ExchangeOutcome {
     /// The error text for the access log; nil if the exchange ended normally.
-    fileprivate var text: StaticString? {
+    var text: StaticString? {
         switch self {
         case .complete, .failed: nil
         case .clientGone, .cutShort: "client closed"

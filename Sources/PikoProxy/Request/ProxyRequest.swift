@@ -108,6 +108,13 @@ package struct ProxyRequest: Sendable {
         resolution.excludeTCPServices(reason)
     }
 
+    package mutating func stopCountingAsOpen() {
+        if record.tenant != nil { record.count(for: nil) }
+        guard record.isOpen else { return }
+        record.isOpen = false
+        counters?.open -= 1
+    }
+
     mutating func handle(_ event: ExchangeEvent) -> Directives { exchange.handle(event, search: &search) }
 }
 

@@ -33,7 +33,7 @@ extension ClientConnection {
         unreadBytes unread: UnsafeRawBufferPointer, request: ProxyRequest, isHeadParsed isRead: Bool, toLoop loop: Int
     ) -> Bool {
         guard let owner = proxy.owner, let moving = detach(unread) else { return false }
-        decrementOpenRequests()
+        self.request.stopCountingAsOpen()
 
         var request = request
         request.hasChangedLoop = true

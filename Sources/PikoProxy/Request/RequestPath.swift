@@ -385,7 +385,7 @@ extension ClientConnection {
             behindHead.taken = count
             let response = upstream.response
             if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
-                logFailure(.warn, "upstream unreachable", cause.text)
+                recorder.logFailure(of: &request, level: .warn, error: "upstream unreachable", cause: cause.text)
                 proxy.phases.recordServiceFailure(of: self)
             }
             // Some TLS servers respond to plain HTTP with a 400. The probe lets the agent log a hint for them, too.
@@ -542,7 +542,8 @@ extension ClientConnection {
         if response.isUpgrade, request.tcp != nil {
             request.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
         }
-        recordResponse(response)
+        proxy.phases.record(.answered(status: response.status), of: self)
+        recorder.recordResponse(to: &request)
         let length = inlineLength
         behindHead.isInline = length != nil
         if length == nil, downstream.isRecorded, proxy.responseHead.startsEvents {
@@ -635,7 +636,7 @@ extension ClientConnection {
         let isUncertain = request.search.mayHaveDeliveredEarlyBytes && error != .timeout
         let error = isUncertain ? ProxyError.lost : error
         // The endpoint has an agent, so that this is no mistake of the client.
-        if error.cause == .noNode { incrementOpenRequests() }
+        if error.cause == .noNode { recorder.countAsOpen(&request) }
         var response = ErrorResponse(error.status, request.tcp == nil ? proxy.phases.text(of: error) : error.textForTCP)
         response.cause = error.cause?.text
         if case .answer(let own) = admission.refusal {
@@ -644,7 +645,8 @@ extension ClientConnection {
         }
         if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
         if response.isError {
-            logFailure(error.source == .client || error == .restarting ? .debug : .warn, response.text, response.cause)
+            let level: LogLevel = error.source == .client || error == .restarting ? .debug : .warn
+            recorder.logFailure(of: &request, level: level, error: response.text, cause: response.cause)
             let reason = response.tokenFault.map { ProxyError($0) } ?? error
             proxy.phases.record(.rejected(reason, status: response.status, text: response.text), of: self)
         }
@@ -671,21 +673,6 @@ extension ClientConnection {
             response.notice = response.notice ?? error.notice(of: request.endpoint, to: user)
         }
         answer(response, closes: closes)
-    }
-
-    private func logFailure(_ level: LogLevel, _ error: StaticString, _ cause: StaticString?) {
-        request.record.cause = cause
-        let lacksHTTP2 = request.traits.isGRPC && proxy.settings.speaksOnlyHTTP1
-        // People get one line for a request, which names the cause.
-        if proxy.log.isForPeople, request.record.line != nil, !lacksHTTP2 { return }
-        proxy.log.peer(level, "request failed") {
-            if !request.endpoint.isEmpty { $0.add("endpoint_id", request.endpoint) }
-            if !request.id.isEmpty { $0.add("request_id", request.id) }
-            if let agent = request.record.agent { $0.add("agent", agent) }
-            $0.add("error", String(describing: error))
-            if let cause { $0.add("cause", String(describing: cause)) }
-            if lacksHTTP2 { $0.add("hint", "gRPC servers need HTTP/2: set upstream_protocol to h2c") }
-        }
     }
 
     /// Writes a response that the proxy generated.
@@ -726,5 +713,26 @@ extension ClientConnection {
         // A stream carries no other request.
         if !kind.isStream { request.reset() }
         state = .idle
+    }
+}
+
+// MARK: 4. Record
+
+extension ClientConnection {
+    var recorder: RequestRecorder { RequestRecorder(proxy: proxy) }
+
+    private func startRecording(_ head: RequestHead) {
+        recorder.begin(&request, head: head, peer: kind.isExternal && proxy.accessLog != nil ? peer : nil)
+    }
+
+    func finishRecording(_ outcome: ExchangeOutcome) {
+        if request.record.session != nil { proxy.phases.endSession(of: self, error: outcome.text) }
+        guard let nanoseconds = recorder.count(outcome, of: &request, flows: flows) else { return }
+        if outcome != .complete,
+            let failure = request.record.clientOutcome(of: outcome, after: .milliseconds(nanoseconds / 1_000_000))
+        {
+            proxy.phases.record(failure, of: self)
+        }
+        recorder.end(&request, outcome: outcome, nanoseconds: nanoseconds)
     }
 }

@@ -124,7 +124,7 @@ extension ClientConnection {
         proxy.log.peer(.debug, "request refused") { $0.add("error", String(describing: response.text)) }
         if kind.isExternal { proxy.phases.record(.unreadable(error: response.text), of: self) }
 
-        startRecording(refused: bytes)
+        recorder.begin(&request, refused: bytes)
         answer(response, closes: true)
         finishRecording(.failed)
         close()

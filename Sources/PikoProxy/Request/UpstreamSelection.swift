@@ -9,7 +9,7 @@ extension ClientConnection {
     func selectUpstream() {
         if !pin.isEmpty, let upstream = pin.take(for: request) { return adopt(upstream) }
         // An earlier attempt must not count against the tenant's limit.
-        if request.record.tenant != nil { setCountedTenant(nil) }
+        if request.record.tenant != nil { request.record.count(for: nil) }
         // Each attempt has the whole time for its dial.
         if request.tcp != nil { setTimeout(proxy.settings.connectTimeout) }
 
@@ -73,9 +73,9 @@ extension ClientConnection {
         // What a TCP service says first is for the client.
         if !isTCPStream { opened.connection.startReading() }
         request.record.isMetered = opened.tunnel != nil
-        incrementOpenRequests()
+        recorder.countAsOpen(&request)
         if let tenant = opened.isPrivate ? upstream.agent(in: proxy)?.usage : opened.tenant {
-            setCountedTenant(tenant)
+            request.record.count(for: tenant)
         }
         request.record.agent = opened.agent
         request.record.tunnel = opened.tunnel
@@ -165,7 +165,7 @@ extension ClientConnection {
         guard let silent = hedge.take() else { return }
         upstream = silent
         request.record.isMetered = upstream.tunnel != nil
-        setCountedTenant(upstream.agent(in: proxy)?.usage)
+        request.record.count(for: upstream.agent(in: proxy)?.usage)
     }
 
     func endHedge() {
