@@ -34,20 +34,7 @@ extension ClientConnection {
         }
     }
 
-    /// Sends the header of the PROXY protocol that a TCP service expects before the request.
-    func sendProxyHeader(_ version: ProxyProtocol, to upstream: Connection) {
-        upstream.write(version, from: request.client.end, to: downstream.localAddress)
-    }
-
     package var sender: NumericAddress? { request.client.host }
-
-    /// The rewritten request head, parsed again from the buffer; nil if the buffer has been released.
-    var forwardedHead: RequestHead? {
-        guard let message = request.message.writer else { return nil }
-        let head = RequestHead(limits: proxy.settings.headLimits)
-        let bytes = UnsafeRawBufferPointer(rebasing: message.bytes[..<request.message.hopPart.upperBound])
-        return head.parse(bytes) == nil ? head : nil
-    }
 }
 
 extension Connection {

@@ -71,33 +71,6 @@ extension ClientConnection {
         return hasMoved ? bytes.count : 0
     }
 
-    /// Requests the endpoint from another node with a WebSocket upgrade, as `piko forward` does.
-    func sendUpgradeRequest(toNode node: String, on connection: Connection) {
-        let writer = proxy.writer
-        writer.clear()
-        writer.append(
-            lines: """
-                GET \(ReservedPath.path(to: request.endpoint, service: request.carries)) HTTP/1.1\r
-                Host: piko\r
-                Upgrade: websocket\r
-                Sec-WebSocket-Version: 13\r
-                Sec-WebSocket-Key: cGlrbyBwdWJsaWMgcG9ydA==\r
-                X-Forwarded-For: \(request.client.text)\r
-                x-piko-forward: \(isAtOpenPort ? "open-port" : "true")\r
-                x-request-id: \(request.id)\r
-
-                """)
-
-        var handshake = HandshakeRequest()
-        handshake.offersHalfClose = true
-        handshake.offersDatagrams = request.carries == .udp
-        writer.append(lines: handshake.lines)
-
-        proxy.phases.writeFields(of: request, forNode: node, to: writer)
-        writer.append("Connection: Upgrade\r\n\r\n")
-        connection.write(writer.bytes)
-    }
-
     /// Joins the client to the WebSocket of another node, which has responded to the upgrade.
     func joinToPeerWebSocket() {
         // The upgrade fails only if the connection has closed or memory is short. Both count as a refusal.

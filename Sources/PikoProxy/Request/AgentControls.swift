@@ -5,29 +5,7 @@
 import PikoCore
 import PikoEngine
 
-extension TokenGrant {
-    /// The caller's name for audit logs. For a token without a subject, this is the token's id.
-    var caller: String { name.isEmpty ? bearer.name : name }
-}
-
 extension ClientConnection {
-    /// On a server: returns the request bytes to send to an HTTP agent, with the caller's name if the agent asked for
-    /// it, and with the count of earlier deliveries.
-    func messageBytes(_ message: HeadWriter, addingCallerOf grant: TokenGrant?) -> UnsafeRawBufferPointer {
-        let namesCaller: Bool = grant != nil && upstream.agent(in: proxy)?.wantsCallers == true
-        let deliveries: UInt8 = request.search.progress.deliveries
-        guard namesCaller || deliveries > 0 else { return message.bytes }
-
-        let writer = proxy.writer
-        let end = request.message.hopPart.lowerBound
-        writer.clear()
-        writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[..<end]))
-        if namesCaller, let grant { StreamAuditHeader.writeCallerHeader(caller: grant.caller, to: writer) }
-        if deliveries > 0 { writer.append(lines: "x-piko-search: delivered=\(String(deliveries))\r\n") }
-        writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[end...]))
-        return writer.bytes
-    }
-
     /// On a server: the agent has accepted a TCP client's stream. A network listener first sends its dial result.
     func agentDidAccept(_ stream: Connection) {
         if request.tcp?.target != nil, request.tcp?.holder == nil { return stream.startReading() }
@@ -46,15 +24,6 @@ extension ClientConnection {
         upstreamWroteNothing()
         handle(.upstreamDeclined(error))
         return bytes.count
-    }
-
-    /// On an agent: closes the upstream after a request whose body the service could misread as another request.
-    func disableKeepAliveIfUnsafe(_ rewrite: inout RequestRewrite) {
-        guard RequestAllowList.mustDisableKeepAlive(request.traits) else { return }
-        request.isIsolated = true
-        rewrite.connection = .close
-        // Remove TE from the Connection header: Python's http.server recognizes `close` only if it is the whole value.
-        rewrite.removesTE = true
     }
 
     /// The maximum number of unread bytes that a connection buffers.

@@ -127,6 +127,17 @@ struct BufferedMessage: Sendable {
     var hopPart = 0..<0
     /// Bytes of a buffered body that have not arrived yet.
     var bodyToCome: UInt64 = 0
+
+    /// The rewritten head, parsed again; nil if the buffer has been released.
+    func parseHead(limits: HeadLimits) -> RequestHead? {
+        guard let writer else { return nil }
+        let head = RequestHead(limits: limits)
+        return head.parse(UnsafeRawBufferPointer(rebasing: writer.bytes[..<hopPart.upperBound])) == nil ? head : nil
+    }
+
+    mutating func release(to proxy: HTTPProxy) {
+        if let writer = writer.take() { proxy.recycle(writer) }
+    }
 }
 
 /// The timeouts of a whole request, by the clock that all loops share.

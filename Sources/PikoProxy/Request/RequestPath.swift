@@ -14,8 +14,6 @@ import PikoTokens
 extension ClientConnection {
     /// How long a request may outlive its token. Short ones never need to look at the clock.
     private static let tokenGrace: TimeAmount = .seconds(1)
-    /// Bytes that rewriting usually adds to a head, at most.
-    private static let usualAddition = 1024
 
     /// Begins the request whose head is in the first `count` bytes.
     /// - Returns: how many bytes were consumed; 0 if the head is to be read again.
@@ -149,40 +147,17 @@ extension ClientConnection {
             request.forwardedFor = head.fields.value(of: .xForwardedFor).map(Array.init) ?? []
             request.exchange.endsWithUpstream = pin.isNeeded(after: request, of: kind)
         }
-        let message = proxy.takeHeadWriter()
-        let isLong = count > HTTPProxy.maxUnbudgetedHead
-        if isLong { message.reserve(count + buffered + Int(request.message.bodyToCome) + Self.usualAddition) }
         var rewrite = RequestRewrite()
         if let edits = proxy.edits { rewrite = edits }
         proxy.phases.complete(&rewrite, for: self)
-        if proxy.settings.checksForms {
-            rewrite.removesOverrides = true
-            disableKeepAliveIfUnsafe(&rewrite)
-        }
-        let common = head.write(rewrite, changes(for: head), to: message)
-        request.message.hopPart = common..<message.count
-        if buffered > 0 {
-            message.append(verbatim: UnsafeRawBufferPointer(rebasing: bytes[count..<(count + buffered)]))
-        }
-        request.message.writer = message
-        if isLong, !proxy.reserveHeadMemory(Int(request.message.bodyToCome), in: message, for: request.endpoint) {
+        let body = UnsafeRawBufferPointer(rebasing: bytes[count..<(count + buffered)])
+        guard RequestWriter(proxy: proxy).buffer(&request, head: head, rewrite: &rewrite, body: body) else {
             proxy.recordMemoryShortage()
             return handle(.refused(.overloaded))
         }
         behindHead.unread = UnsafeRawBufferPointer(rebasing: bytes[(count + buffered)...])
         perform(request.exchange.begin())
         behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
-    }
-
-    /// What the listener's configuration changes in the head; nil: nothing.
-    private func changes(for head: RequestHead) -> HeaderChanges? {
-        guard let view = head.traits.hasAddress ? proxy.settings.addressView : proxy.settings.view else { return nil }
-        var client = ClientOrigin(head)
-        client.isReportedAsSecure = proxy.serviceDemandsTLS && client.isSecure
-        let stripped = proxy.settings.strippedPath
-        client.usesRoute = stripped.isEmpty || head.prefixLength(ofRoute: stripped) > 0
-        request.clientOrigin = client
-        return view.request(from: client)
     }
 
     /// Passes an event to the exchange and executes the resulting directives.
@@ -267,50 +242,9 @@ extension ClientConnection {
     }
 
     private func sendRequest() {
-        guard let connection = upstream.connection, !isTCPStream else { return }
-        if !request.hasHead, let node = upstream.pool?.settings.node {
-            return sendUpgradeRequest(toNode: node, on: connection)
-        }
-        guard let message = request.message.writer else { return }
-        if let version = upstream.proxyProtocol { sendProxyHeader(version, to: connection) }
-        var head = message.bytes
-        if let node = upstream.pool?.settings.node { head = self.message(message, forNode: node) }
-        if upstream.mayRefuse { head = messageBytes(message, addingCallerOf: request.checked?.grant) }
-        if request.traits.logsIn, upstream.understandsExpectation {
-            head = writeRequestLineAndExpectField(of: head, to: connection)
-        }
-        // Audited requests wait for the end of the iteration, so that one write has the lines of all of them.
-        connection.write(head, more: request.exchange.isUploading || request.record.session != nil)
+        guard !isTCPStream else { return }
+        RequestWriter(proxy: proxy).send(&request, of: downstream, to: &upstream)
         if request.exchange.isUploading { clocks.uploaded = flows.upload?.bytes ?? request.message.bodyToCome }
-    }
-
-    /// The message as it is sent to another node. The connection to the node is kept alive, except for a stream or an
-    /// upgrade.
-    private func message(_ message: HeadWriter, forNode node: String) -> UnsafeRawBufferPointer {
-        let hopPart = request.message.hopPart
-        let writer = proxy.writer
-        writer.clear()
-        writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[..<hopPart.lowerBound]))
-        proxy.phases.writeFields(of: request, forNode: node, to: writer)
-        if request.traits.isUpgrade || upstream.isShared {
-            writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.lowerBound...]))
-            return writer.bytes
-        }
-        if request.traits.acceptsTrailers { writer.append("Connection: TE\r\n") }
-        writer.endLine()
-        writer.append(verbatim: UnsafeRawBufferPointer(rebasing: message.bytes[hopPart.upperBound...]))
-        return writer.bytes
-    }
-
-    /// Writes the request line and `ConnectionBasedAuth.expectation`, which has to be the first field: Piko 0.9 reads
-    /// only the first one. Returns the rest of the message.
-    private func writeRequestLineAndExpectField(of message: UnsafeRawBufferPointer, to connection: Connection)
-        -> UnsafeRawBufferPointer
-    {
-        let line = (message.firstIndex(of: UInt8(ascii: "\n")) ?? -1) + 1
-        connection.write(UnsafeRawBufferPointer(rebasing: message[..<line]), more: true)
-        connection.write("Expect: \(ConnectionBasedAuth.expectation)\r\n", more: true)
-        return UnsafeRawBufferPointer(rebasing: message[line...])
     }
 
     /// Reads more of a buffered body. Returns how many bytes were consumed.
@@ -328,7 +262,7 @@ extension ClientConnection {
     private func startUpload() {
         guard let connection = upstream.connection else { return }
         // The message is needed again only after a refusal before the body's first byte. That is not worth a long head.
-        if request.record.requestHeadBytes > HTTPProxy.maxUnbudgetedHead { releaseMessage() }
+        if request.record.requestHeadBytes > HTTPProxy.maxUnbudgetedHead { request.message.release(to: proxy) }
         clocks.uploaded = 0
         let framing = FlowFraming(request.traits.framing)
         let view = framing == .chunked ? proxy.settings.view : nil
@@ -346,12 +280,6 @@ extension ClientConnection {
     private func startLinger() {
         upstream.connection?.startReading()
         setTimeout(Self.lingerInterval)
-    }
-
-    private func releaseMessage() {
-        guard let message = request.message.writer else { return }
-        request.message.writer = nil
-        proxy.recycle(message)
     }
 }
 
@@ -452,9 +380,9 @@ extension ClientConnection {
 
     private var permission: ErrorResponse? {
         let lines = proxy.settings.permissions
-        guard !lines.isEmpty, request.traits.method == .options, let head = forwardedHead, head.isCORSPreflight else {
-            return nil
-        }
+        guard !lines.isEmpty, request.traits.method == .options,
+            let head = request.message.parseHead(limits: proxy.settings.headLimits), head.isCORSPreflight
+        else { return nil }
         var answer = ErrorResponse(200, "")
         answer.lines = lines
         answer.isPrivate = true  // the lines name the origin
@@ -477,7 +405,9 @@ extension ClientConnection {
         guard response.status / 100 == 3 || response.status == 201 || response.status == 401,
             let view = proxy.settings.addressView
         else { return nil }
-        if request.clientOrigin == nil { request.clientOrigin = forwardedHead.map { ClientOrigin($0) } }
+        if request.clientOrigin == nil {
+            request.clientOrigin = request.message.parseHead(limits: proxy.settings.headLimits).map { ClientOrigin($0) }
+        }
         return view
     }
 
@@ -517,7 +447,7 @@ extension ClientConnection {
     private func writeResponse(closes: Bool) {
         let response = upstream.response
         let view = viewForClient(of: response)
-        releaseMessage()
+        request.message.release(to: proxy)
         if request.record.line != nil { request.record.answeredAt = EventLoop.nanoseconds }
         let writer = proxy.writer
         writer.clear()
@@ -704,7 +634,7 @@ extension ClientConnection {
     /// Releases everything that belongs to the request.
     func endRequest() {
         flows.stop()
-        releaseMessage()
+        request.message.release(to: proxy)
         if upstream.connection != nil { upstream.abort(in: proxy) }
         upstream = UpstreamLeg()
         if hedge.isActive { abortSilentUpstream() }
