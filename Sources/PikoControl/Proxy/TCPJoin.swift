@@ -90,7 +90,7 @@ extension ServerPhases {
         if client.isForwarded, tcp.mayShare, fields.listener != nil { fields.loops = loops(for: client.request) }
 
         let answer = tcp.upgradeResponse(with: fields)
-        client.writeResponseFrameHeader(count: answer.utf8.count)
+        if client.request.isUpgradedEarly { client.downstream.writeMessageHeader(count: answer.utf8.count) }
         client.downstream.write(answer)
     }
 

@@ -59,8 +59,9 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     var flows = BodyFlows()
     /// An upstream is being dialled.
     var isSelecting = false
-    /// The bytes of the current call behind a head.
-    var behindHead = BytesBehindHead()
+    /// The bytes of the current call behind a request.
+    var unread = UnsafeRawBufferPointer(start: nil, count: 0)
+    var forwarded = ForwardedResponse()
 
     var reader = HeadReader()
     /// Moves with the connection to another loop.

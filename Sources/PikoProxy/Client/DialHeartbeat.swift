@@ -33,14 +33,15 @@ extension ClientConnection {
         downstream.write(tcp.earlyUpgradeResponse)
     }
 
-    /// After an early 101, writes the WebSocket frame header for the final response of `count` bytes.
-    package func writeResponseFrameHeader(count: Int) {
-        guard request.isUpgradedEarly else { return }
-        ServerWebSocketFrame.makeMessageHeader(count: count).withUnsafeBytes { _ = downstream.write($0, more: true) }
-    }
-
     /// A forward that gets heartbeats does not dial again, so the node itself must try another tunnel.
     func tunnelDidFallSilent() {
         handle(request.tcp?.takesHeartbeats == true ? .upstreamDeclined(.declined) : .upstreamSilent)
+    }
+}
+
+extension Connection {
+    /// After an early 101: writes the WebSocket frame header for the final response of `count` bytes.
+    package func writeMessageHeader(count: Int) {
+        ServerWebSocketFrame.makeMessageHeader(count: count).withUnsafeBytes { _ = write($0, more: true) }
     }
 }

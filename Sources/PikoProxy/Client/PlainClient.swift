@@ -58,9 +58,9 @@ extension ClientConnection {
         recorder.begin(&request, serverName: arrival.host)
         if case .nowhere(let error)? = destination { return handle(.refused(error)) }
 
-        behindHead.unread = bytes
+        unread = bytes
         perform(request.exchange.begin())
-        behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
+        unread = UnsafeRawBufferPointer(start: nil, count: 0)
     }
 
     /// Connects a TLS client whose ClientHello is in `bytes`. Returns how many bytes were consumed.

@@ -93,14 +93,3 @@ struct HeadReader {
         gathered = nil
     }
 }
-
-/// During a call: the bytes that follow a head.
-struct BytesBehindHead {
-    /// Those behind a request.
-    var unread = UnsafeRawBufferPointer(start: nil, count: 0)
-    /// Those behind the head of a response, and how many of all were consumed.
-    var body = UnsafeRawBufferPointer(start: nil, count: 0)
-    var taken = 0
-    /// The response's body is written together with its head.
-    var isInline = false
-}

@@ -36,7 +36,7 @@ package struct ProxyRequest: Sendable {
     /// The client itself speaks HTTP; false for those of PlainClient.swift.
     package var hasHead = true
     /// The forward has got a 101 before the final response (DialHeartbeat.swift).
-    var isUpgradedEarly = false
+    package var isUpgradedEarly = false
     /// The counters of the endpoint on this loop, once they were needed.
     package nonisolated(unsafe) var counters: EndpointCounters?
     /// Only tunnels of this node may serve the request, because another node has forwarded it.
@@ -106,6 +106,10 @@ package struct ProxyRequest: Sendable {
 
     mutating func excludeTCPServices(_ reason: TunnelFilter.TCPExclusionReason) {
         resolution.excludeTCPServices(reason)
+    }
+
+    func connectionOption(closes: Bool) -> ConnectionOption {
+        closes ? .close : (traits.version == .http10 ? .keepAlive : .implied)
     }
 
     package mutating func stopCountingAsOpen() {

@@ -15,7 +15,7 @@ extension ClientConnection {
             state = .leaving
             return downstream.watchDrain()
         }
-        if !move(unreadBytes: behindHead.unread, request: request, isHeadParsed: true, toLoop: loop) {
+        if !move(unreadBytes: unread, request: request, isHeadParsed: true, toLoop: loop) {
             handle(.refused(.overloaded))
         }
     }

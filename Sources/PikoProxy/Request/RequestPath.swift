@@ -155,9 +155,9 @@ extension ClientConnection {
             proxy.recordMemoryShortage()
             return handle(.refused(.overloaded))
         }
-        behindHead.unread = UnsafeRawBufferPointer(rebasing: bytes[(count + buffered)...])
+        unread = UnsafeRawBufferPointer(rebasing: bytes[(count + buffered)...])
         perform(request.exchange.begin())
-        behindHead.unread = UnsafeRawBufferPointer(start: nil, count: 0)
+        unread = UnsafeRawBufferPointer(start: nil, count: 0)
     }
 
     /// Passes an event to the exchange and executes the resulting directives.
@@ -185,7 +185,7 @@ extension ClientConnection {
         case .stopClock: setTimeout(.zero)
         case .startLinger: startLinger()
         case .watchUpload: scheduleUploadStallCheck()
-        case .writeInterim: writeInterim()
+        case .writeInterim: ForwardedResponse.writeInterim(to: downstream, for: &request, from: &upstream, in: proxy)
         case .writeResponse(let closes): writeResponse(closes: closes)
         case .startDownload: startDownload()
         case .stopDownload: flows.stopDownload(record: &request.record)
@@ -286,9 +286,6 @@ extension ClientConnection {
 // MARK: 3. Respond
 
 extension ClientConnection {
-    /// Maximum bytes of a response body that is written together with its head.
-    private static let inlineLimit: UInt64 = 16 * 1024
-
     /// Reads bytes of the upstream that no flow consumes. Returns how many were consumed.
     func readResponse(_ new: UnsafeRawBufferPointer) -> Int {
         guard request.exchange.phase == .waiting else {
@@ -309,8 +306,8 @@ extension ClientConnection {
                 joinToPeerWebSocket()
                 return bytes.taken(count)
             }
-            behindHead.body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
-            behindHead.taken = count
+            forwarded.body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
+            forwarded.taken = count
             let response = upstream.response
             if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
                 recorder.logFailure(of: &request, level: .warn, error: "upstream unreachable", cause: cause.text)
@@ -325,8 +322,8 @@ extension ClientConnection {
             let isFutile =
                 response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
             handle(isFutile ? .upstreamDeclined(.http1Required) : .responseHead(response))
-            behindHead.body = UnsafeRawBufferPointer(start: nil, count: 0)
-            return bytes.taken(behindHead.taken)
+            forwarded.body = UnsafeRawBufferPointer(start: nil, count: 0)
+            return bytes.taken(forwarded.taken)
         case .refused(let bytes, let count, let error):
             recordRefusal(error)
             // A refusal that has arrived completely leaves the connection usable.
@@ -398,151 +395,20 @@ extension ClientConnection {
         return answer
     }
 
-    /// What changes in the response for the client. A service that knows the client's host may still add the port or
-    /// the scheme of its own connection to an address.
-    private func viewForClient(of response: ResponseTraits) -> ServiceView? {
-        if let view = proxy.settings.view { return view }
-        guard response.status / 100 == 3 || response.status == 201 || response.status == 401,
-            let view = proxy.settings.addressView
-        else { return nil }
-        if request.clientOrigin == nil {
-            request.clientOrigin = request.message.parseHead(limits: proxy.settings.headLimits).map { ClientOrigin($0) }
-        }
-        return view
-    }
-
-    /// What a listener changes in a response, in its interim heads and in its trailers.
-    private func responseChanges(_ view: ServiceView?) -> HeaderChanges? {
-        guard let view, let client = request.clientOrigin else { return nil }
-        return view.response(to: client) { [proxy] in proxy.serviceDemandsTLS = true }
-    }
-
-    /// The changes that keep an ingress from using a response for other clients. Interim heads need them too: older
-    /// versions of nginx take one for the final head.
-    @inline(__always)
-    private func makeResponseRewrite() -> ResponseRewrite {
-        var rewrite = ResponseRewrite()
-        rewrite.answersUpgrade = request.traits.isUpgrade
-        rewrite.caching = request.resolution.caching
-
-        // Even at a public path, credentials open a TCP service and pass an agent's `allow` list, and a login sends the
-        // user's name to the service.
-        let restricted = request.resolution.cachingWithCredentials
-        if restricted != rewrite.caching,
-            upstream.isRaw || request.checked?.grant?.identity != nil
-                || upstream.agent(in: proxy)?.needsCredentials == true
-        {
-            rewrite.caching = restricted
-        }
-        return rewrite
-    }
-
-    private func writeInterim() {
-        let writer = proxy.writer
-        writer.clear()
-        proxy.responseHead.write(makeResponseRewrite(), responseChanges(proxy.settings.view), to: writer)
-        downstream.write(writer.bytes)
-    }
-
     private func writeResponse(closes: Bool) {
-        let response = upstream.response
-        let view = viewForClient(of: response)
-        request.message.release(to: proxy)
-        if request.record.line != nil { request.record.answeredAt = EventLoop.nanoseconds }
-        let writer = proxy.writer
-        writer.clear()
-        var rewrite = makeResponseRewrite()
-        if refusesHTTP2WebSocket { rewrite.status = ProxyError.badResponse.status }
-        request.record.status = rewrite.status ?? response.status
-        rewrite.connection = response.isUpgrade ? .implied : connectionOption(closes: closes)
-        rewrite.removesChunks = removesChunks
-        rewrite.keepsNoLength = kind != .direct
-        if let home = upstream.home { rewrite.lines = home.makeSetCookieLines(updating: request.stickyAgents) }
-        if !response.hasDate, response.status >= 200 {
-            let date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
-            rewrite.lines += "date: \(String(decoding: date, as: UTF8.self))\r\n"
-        }
-        if addsChunks { rewrite.lines += "transfer-encoding: chunked\r\n" }
-        if tellsLoops { rewrite.loops = proxy.phases.loops(for: request) }
-        // The client's node has it in its log and in the list of what is wrong.
-        if request.isForwarded, let cause = upstream.cause(in: proxy.responseHead) {
-            rewrite.lines += "x-piko-cause: \(cause.text)\r\n"
-        }
-        proxy.responseHead.write(rewrite, responseChanges(view), to: writer)
-        if response.isUpgrade, request.tcp != nil {
-            request.isResumable = HandshakeResponse(proxy.responseHead.fields).listener != nil
-        }
-        proxy.phases.record(.answered(status: response.status), of: self)
+        forwarded.compose(for: &request, of: kind, from: &upstream, closes: closes, in: proxy)
+        proxy.phases.record(.answered(status: upstream.response.status), of: self)
         recorder.recordResponse(to: &request)
-        let length = inlineLength
-        behindHead.isInline = length != nil
-        if length == nil, downstream.isRecorded, proxy.responseHead.startsEvents {
-            downstream.enableMessageTimestamps()
-        }
-        if let length { writer.append(verbatim: UnsafeRawBufferPointer(rebasing: behindHead.body[..<length])) }
-        writeResponseFrameHeader(count: writer.count)
-        downstream.write(writer.bytes, more: length == nil && !response.isUpgrade)
-        // A head never waits for the limit, or the wait would count against the timeouts for a response.
-        upstream.pool?.bandwidth?.charge(writer.count)
-    }
-
-    /// The service has not switched protocols. Over HTTP/2, any 2xx would tell the client that its WebSocket is open
-    /// (RFC 8441 5).
-    private var refusesHTTP2WebSocket: Bool {
-        kind == .http2Stream && request.traits.isUpgrade && upstream.response.status / 100 == 2
-    }
-
-    /// Whether to tell the client which loops have the endpoint's tunnels: it is a node that forwarded this request
-    /// over a connection of its own, not over a session.
-    private var tellsLoops: Bool {
-        request.isForwarded && request.traits.hasTrail && kind == .peer && upstream.tunnel != nil
-            && !upstream.response.isUpgrade
-    }
-
-    private var removesChunks: Bool { request.traits.version == .http10 && upstream.response.framing == .chunked }
-
-    /// Only a reset shows that a body without length or chunks is truncated, and proxies such as HAProxy do not pass a
-    /// reset on. A stream has its own signal for that.
-    private var addsChunks: Bool {
-        upstream.response.framing == .untilClose && request.traits.version == .http11 && !kind.isStream
-    }
-
-    private func connectionOption(closes: Bool) -> ConnectionOption {
-        closes ? .close : (request.traits.version == .http10 ? .keepAlive : .implied)
-    }
-
-    /// The length of a small body that has arrived completely and is written with the head; nil if the body needs a
-    /// flow.
-    private var inlineLength: Int? {
-        switch upstream.response.framing {
-        case .empty: return upstream.response.isUpgrade ? nil : 0
-        case .length(let length):
-            if length > 0, upstream.pool?.bandwidth?.isLimited == true { return nil }
-            return length <= Self.inlineLimit && length <= UInt64(behindHead.body.count) ? Int(length) : nil
-        case .chunked, .untilClose: return nil
-        }
+        forwarded.send(to: downstream, isUpgradedEarly: request.isUpgradedEarly, from: &upstream, in: proxy)
     }
 
     private func startDownload() {
-        if behindHead.isInline, let length = inlineLength {
-            behindHead.taken += length
-            request.record.responseBytes += UInt64(length)
-            if behindHead.body.count > length { upstream.noteExcess() }
+        if forwarded.takeInlineBody(record: &request.record, from: &upstream) {
             return handle(.downloadEnded(.complete))
         }
-        var framing = FlowFraming(upstream.response.framing)
-        if removesChunks { framing = .dechunked }
-        if addsChunks { framing = .untilEndInChunks }
-        if !request.exchange.showsBreak { downstream.resetIfKilled() }
-        let changes = framing == .chunked ? responseChanges(proxy.settings.view) : nil
-        guard let connection = upstream.connection,
-            let flow = Flow.start(
-                from: connection, to: downstream, framing: framing, isLenient: true, keepOpen: true,
-                editTrailer: changes?.edit(trailer:), tag: BodyFlows.downloadTag, handler: self)
-        else { return handle(.downloadEnded(.sourceBroke)) }
-        flows.download = flow
-        flow.limit(with: upstream.pool?.bandwidth)
-        if behindHead.body.isEmpty { connection.askForMore() }
+        flows.download = forwarded.startDownload(
+            to: downstream, for: &request, from: &upstream, handler: self, in: proxy)
+        if flows.download == nil { handle(.downloadEnded(.sourceBroke)) }
     }
 
     package func flowDidEnd(tag: Int, end: FlowEnd, bytes: UInt64) {
@@ -610,7 +476,7 @@ extension ClientConnection {
         var response = response
         response.requestID = request.id
         response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
-        response.connection = connectionOption(closes: closes)
+        response.connection = request.connectionOption(closes: closes)
         response.omitsBody = request.traits.method == .head
         if request.resolution.caching.contains(.forbidden), !response.lines.text.contains("cache-control:") {
             response.lines += "cache-control: private\r\n"
@@ -627,7 +493,7 @@ extension ClientConnection {
         let writer = proxy.writer
         writer.clear()
         request.record.responseBytes = UInt64(response.append(to: writer))
-        writeResponseFrameHeader(count: writer.count)
+        if request.isUpgradedEarly { downstream.writeMessageHeader(count: writer.count) }
         downstream.write(writer.bytes)
     }
 
