@@ -83,14 +83,4 @@ extension ClientConnection {
         upstream.connection = socket
         proxy.phases.join(self)
     }
-
-    /// Refuses the client: a TLS client with an alert (RFC 8446 6.2), any other with a reset.
-    /// - Parameter status: what an HTTP client would get.
-    func refuseWithoutHTTP(status: UInt16) {
-        guard request.carries == .tls else { return downstream.abort() }
-        let accessDenied: UInt8 = 49
-        let internalError: UInt8 = 80
-        let alert = [21, 3, 3, 0, 2, 2, status == 401 || status == 403 ? accessDenied : internalError]
-        alert.withUnsafeBytes { _ = downstream.write($0) }
-    }
 }

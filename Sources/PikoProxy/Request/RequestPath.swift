@@ -199,7 +199,8 @@ extension ClientConnection {
         case .reportSilence: if let head = Hedge.makeReport(for: &request) { downstream.write(head: head) }
         case .breakOffUpstream: upstream.abort(in: proxy, afterQueue: true)
         case .respond(let error, let closes): respond(error, closes: closes)
-        case .respondBadBody: answer(ErrorResponse(400, "malformed chunked body"), closes: true)
+        case .respondBadBody:
+            responder.write(ErrorResponse(400, "malformed chunked body"), to: downstream, for: &request, closes: true)
         case .finish(let outcome, let fate):
             finishRecording(outcome == .clientGone && known.forward?.hasLeft == true ? .complete : outcome)
             endRequest()
@@ -317,7 +318,11 @@ extension ClientConnection {
             if response.status == 400, let pool = upstream.pool, pool.uses == 1, pool.mayNeedTLS {
                 pool.probeForTLS { _ in }
             }
-            if response.status >= 400, permits() { return new.count }
+            if response.status >= 400, let permission = responder.preflightResponse(to: request) {
+                admission.refusal = .answer(permission)
+                handle(.upstreamDeclined(.refusedByPolicy))
+                return new.count
+            }
             // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
             let isFutile =
                 response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
@@ -366,35 +371,6 @@ extension ClientConnection {
         }
     }
 
-    /// Answers a browser that asks whether a page of another origin may send a request, if the service has refused the
-    /// question, but the listener's headers permit it.
-    private func permits() -> Bool {
-        guard let answer = permission else { return false }
-        admission.refusal = .answer(answer)
-        handle(.upstreamDeclined(.refusedByPolicy))
-        return true
-    }
-
-    private var permission: ErrorResponse? {
-        let lines = proxy.settings.permissions
-        guard !lines.isEmpty, request.traits.method == .options,
-            let head = request.message.parseHead(limits: proxy.settings.headLimits), head.isCORSPreflight
-        else { return nil }
-        var answer = ErrorResponse(200, "")
-        answer.lines = lines
-        answer.isPrivate = true  // the lines name the origin
-        let known = lines.text.lowercased()
-        let asked: [(StaticString, String)] = [
-            ("access-control-request-method", "access-control-allow-methods"),
-            ("access-control-request-headers", "access-control-allow-headers"),
-        ]
-        for (question, name) in asked where !known.contains("\(name):") {
-            guard let value = head.fields.value(named: question) else { continue }
-            answer.lines += "\(name): \(String(decoding: value, as: UTF8.self))\r\n"
-        }
-        return answer
-    }
-
     private func writeResponse(closes: Bool) {
         forwarded.compose(for: &request, of: kind, from: &upstream, closes: closes, in: proxy)
         proxy.phases.record(.answered(status: upstream.response.status), of: self)
@@ -426,75 +402,22 @@ extension ClientConnection {
         }
     }
 
-    /// Answers with an error of the proxy.
+    var responder: LocalResponder { LocalResponder(proxy: proxy, kind: kind) }
+
+    /// Answers with an error of the proxy, or with a policy's response.
     private func respond(_ error: ProxyError, closes: Bool) {
         // Any refusal would let the sender try another agent.
-        let isUncertain = request.search.mayHaveDeliveredEarlyBytes && error != .timeout
-        let error = isUncertain ? ProxyError.lost : error
-        // The endpoint has an agent, so that this is no mistake of the client.
-        if error.cause == .noNode { recorder.countAsOpen(&request) }
-        var response = ErrorResponse(error.status, request.tcp == nil ? proxy.phases.text(of: error) : error.textForTCP)
-        response.cause = error.cause?.text
-        if case .answer(let own) = admission.refusal {
-            if error == .refusedByPolicy { response = own }
-            admission.refusal = .pass
-        }
-        if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
+        let error = request.search.mayHaveDeliveredEarlyBytes && error != .timeout ? ProxyError.lost : error
+        var response = responder.makeResponse(to: &request, error: error, own: admission.takeResponse())
         if response.isError {
-            let level: LogLevel = error.source == .client || error == .restarting ? .debug : .warn
-            recorder.logFailure(of: &request, level: level, error: response.text, cause: response.cause)
             let reason = response.tokenFault.map { ProxyError($0) } ?? error
             proxy.phases.record(.rejected(reason, status: response.status, text: response.text), of: self)
         }
         if response.status == 401 || response.status == 403 {
             proxy.phases.recordDenial(of: self, error: response.text)
         }
-        // A node can send a refused request elsewhere.
-        response.tellsCause = request.isForwarded || kind == .nodeStream
-        response.isRefusal = response.tellsCause && error.reachedNoService
-        if request.isForwarded || response.isRefusal, let progress = request.search.progress.fieldValue {
-            response.lines += "x-piko-search: \(progress)\r\n"
-        }
-        if request.isForwarded || isUncertain, error == .lost { response.lines += "x-piko-lost: 1\r\n" }
-        // The engine turns this response into HTTP_1_1_REQUIRED.
-        if error == .http1Required { response.upgrade = "HTTP/1.1" }
         proxy.phases.explain(&response, of: error, to: self)
-        // Other nodes pass such an error on as it is, and make pages for all others themselves.
-        let isPassedOn = error == .refusedByPolicy
-        if request.traits.prefersHTML, kind.isExternal || isPassedOn, response.isError {
-            response.page = proxy.settings.errorPage
-            response.isPrivate = response.isPrivate || isPassedOn
-            // A page that asks for this one must not learn who the person is.
-            let user = request.traits.hasOrigin ? "" : request.user
-            response.notice = response.notice ?? error.notice(of: request.endpoint, to: user)
-        }
-        answer(response, closes: closes)
-    }
-
-    /// Writes a response that the proxy generated.
-    func answer(_ response: ErrorResponse, closes: Bool) {
-        var response = response
-        response.requestID = request.id
-        response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))
-        response.connection = request.connectionOption(closes: closes)
-        response.omitsBody = request.traits.method == .head
-        if request.resolution.caching.contains(.forbidden), !response.lines.text.contains("cache-control:") {
-            response.lines += "cache-control: private\r\n"
-        }
-        if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
-        if response.isRefusal, kind == .nodeStream {
-            // The session may have sent the request to the wrong loop.
-            response.loops = proxy.phases.loops(for: request).filter { $0 != proxy.index }
-        }
-        request.record.isRefusal = response.isRefusal
-        request.record.status = response.status
-        request.record.failure = response.status >= 400 ? response.text : nil
-        if !request.hasHead { return refuseWithoutHTTP(status: response.status) }
-        let writer = proxy.writer
-        writer.clear()
-        request.record.responseBytes = UInt64(response.append(to: writer))
-        if request.isUpgradedEarly { downstream.writeMessageHeader(count: writer.count) }
-        downstream.write(writer.bytes)
+        responder.write(response, to: downstream, for: &request, closes: closes)
     }
 
     /// Releases everything that belongs to the request.

@@ -16,6 +16,11 @@ struct PolicyEvaluationState {
     var findings: [PolicyLookupResult] = []
     /// The decision of a policy that refuses the request with a response of its own.
     var refusal = PolicyDecision.pass
+
+    mutating func takeResponse() -> ErrorResponse? {
+        defer { refusal = .pass }
+        return if case .answer(let response) = refusal { response } else { nil }
+    }
 }
 
 extension ClientConnection {
@@ -125,7 +130,7 @@ extension ClientConnection {
         if kind.isExternal { proxy.phases.record(.unreadable(error: response.text), of: self) }
 
         recorder.begin(&request, refused: bytes)
-        answer(response, closes: true)
+        responder.write(response, to: downstream, for: &request, closes: true)
         finishRecording(.failed)
         close()
     }
