@@ -172,6 +172,17 @@ package final class HTTPProxy {
         for connection in connections { visit(connection) }
     }
 
+    /// The HTTP/2 connection of a stream, if it is on this loop. Such a stream does not count as a connection.
+    package func http2Client(of stream: ClientConnection) -> HTTP2Client? {
+        stream.known.origin.flatMap { http2Clients[$0.client] }
+    }
+
+    /// nil unless the client's connection was accepted above the node's limit.
+    package func overdraft(of client: ClientConnection) -> (any ConnectionOverdraft)? {
+        if client.known.origin != nil { return http2Client(of: client)?.overdraft }
+        return client.downstream.flatMap(phases.overdraft)
+    }
+
     /// Counts the bytes that open requests have transferred so far.
     package func addTransferredBytes() {
         for client in connections where client.state == .exchange {

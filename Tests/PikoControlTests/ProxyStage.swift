@@ -193,7 +193,8 @@ final class RestlessProvider: UpstreamProvider {
     func acquire(
         _ request: UpstreamRequest, search: inout UpstreamSearch, for receiver: any UpstreamReceiver, now: Deadline
     ) -> UpstreamAnswer {
-        if (receiver as? ClientConnection)?.hasChangedLoop != true { return .elsewhere(loop: (index + 1) % loops) }
+        let hasMoved = (receiver as? ClientConnection)?.request.hasChangedLoop == true
+        if !hasMoved { return .elsewhere(loop: (index + 1) % loops) }
         return pool.acquire(request, for: receiver)
     }
 }

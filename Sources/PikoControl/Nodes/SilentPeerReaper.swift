@@ -60,8 +60,8 @@ final class SilentPeerReaper {
     private func abortSilentConnections() {
         var links = server.relays.values.compactMap(\.peer).filter { unreachable.contains($0.node) }
         server.proxy.forEachConnection { client in
-            if let link = client.connectionFromPeer, unreachable.contains(link.node) { links.append(link) }
-            if let link = client.connectionToPeer, unreachable.contains(link.node) { links.append(link) }
+            if let link = PeerConnection(incoming: client), unreachable.contains(link.node) { links.append(link) }
+            if let link = PeerConnection(outgoing: client), unreachable.contains(link.node) { links.append(link) }
         }
 
         // Only gossip may have failed, so a connection that carries bytes stays.

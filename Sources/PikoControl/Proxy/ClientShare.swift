@@ -6,33 +6,13 @@ import PikoCore
 import PikoEngine
 import PikoProxy
 
-extension ClientConnection {
-    /// Whether this is a stream of an HTTP/2 connection on the same loop. Such a stream does not count towards the
-    /// connection limit.
-    var isLocalStream: Bool { origin.map { proxy.http2Clients[$0.client] != nil } ?? false }
-
-    /// The permit with which the connection was accepted above the node's connection limit; nil if it needed none.
-    var overdraft: (any ConnectionOverdraft)? {
-        guard let origin else { return downstream?.attachment as? OverLimitConnectionPermit }
-        return proxy.http2Clients[origin.client]?.overdraft
-    }
-
-    /// Sends a 503 if the response has not begun, and closes the connection.
-    func closeToShedLoad() {
-        guard state == .exchange, !isShed else { return cut() }
-        isShed = true
-        request.exchange.stopKeepingClient()
-        handle(.shed)
-    }
-}
-
 extension ServerPhases {
     func overdraft(of connection: Connection) -> (any ConnectionOverdraft)? {
         connection.attachment as? OverLimitConnectionPermit
     }
 
     func applyFairShare(to client: ClientConnection, destination: Destination) -> Destination {
-        guard places?.overdraftCount ?? 0 > 0, let overdraft = client.overdraft, overdraft.isOpen,
+        guard places?.overdraftCount ?? 0 > 0, let overdraft = client.proxy.overdraft(of: client), overdraft.isOpen,
             let node = server?.node
         else { return destination }
 

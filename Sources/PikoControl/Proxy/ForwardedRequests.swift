@@ -8,18 +8,20 @@ import PikoProxy
 import PikoRuntime
 import PikoTokens
 
-extension ClientConnection {
-    /// The dedicated connection on which the request comes from a peer; nil if there is none.
-    var connectionFromPeer: PeerConnection? {
-        guard let node = known.node, state != .over else { return nil }
-        return PeerConnection(node: node, connection: downstream, isSending: true)
+extension PeerConnection {
+    /// The dedicated connection on which a request comes from a peer; nil if there is none.
+    init?(incoming client: ClientConnection) {
+        guard let node = client.known.node, client.state != .over else { return nil }
+        self.init(node: node, connection: client.downstream, isSending: true)
     }
 
-    /// The dedicated connection on which the request goes to a peer; nil if there is none.
-    var connectionToPeer: PeerConnection? {
-        guard let node = upstream.pool?.settings.node, !upstream.isShared else { return nil }
-        let isUploading = !isUpgraded && request.exchange.isUploading
-        return upstream.connection.map { PeerConnection(node: node, connection: $0, isSending: isUploading) }
+    /// The dedicated connection on which a request goes to a peer; nil if there is none.
+    init?(outgoing client: ClientConnection) {
+        guard let node = client.upstream.pool?.settings.node, !client.upstream.isShared,
+            let connection = client.upstream.connection
+        else { return nil }
+        let isUploading = !client.isUpgraded && client.request.exchange.isUploading
+        self.init(node: node, connection: connection, isSending: isUploading)
     }
 }
 

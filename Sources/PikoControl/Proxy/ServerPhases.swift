@@ -193,9 +193,9 @@ final class ServerPhases: RequestPhases {
 
     func complete(_ rewrite: inout RequestRewrite, for client: ClientConnection) {
         noteVisit(of: client)
-        if node?.cluster.hasStickyAgents == true { readAgents(client, &rewrite) }
-        if client.request.tcp != nil, let node {
-            client.chooseStickyAgent(registry: node.registry, cluster: node.cluster)
+        if let node, node.cluster.hasStickyAgents {
+            readAgents(client, &rewrite)
+            if client.request.tcp != nil { chooseStickyAgent(for: client, on: node) }
         }
         // The node that forwarded the request has already added these.
         if !client.request.isForwarded {

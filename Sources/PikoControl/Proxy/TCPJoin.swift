@@ -57,24 +57,18 @@ extension TCPClientHandshake {
     }
 }
 
-extension ClientConnection {
-    fileprivate var streamPath: ForwardStreamRouting? {
-        guard kind == .nodeStream || kind == .forwardStream else { return nil }
-        return hasChangedLoop ? .detour : .shared
-    }
-
+extension ServerPhases {
     /// Selects the preferred agent, so that all new connections of a forward reach the same one. Only the node that the
     /// forward connects to makes this choice.
-    func chooseStickyAgent(registry: TunnelRegistry, cluster: Cluster) {
-        guard cluster.hasStickyAgents, request.hasHead, !request.isForwarded, request.tcp?.holder == nil,
-            let value = proxy.requestHead.fields.value(named: StickyAgentPreference.field)
+    func chooseStickyAgent(for client: ClientConnection, on node: ServerNode) {
+        guard client.request.hasHead, !client.isForwarded, client.request.tcp?.holder == nil,
+            let value = client.proxy.requestHead.fields.value(named: StickyAgentPreference.field)
         else { return }
-        let marks = registry.marks(of: endpoint).union(cluster.remoteMarks(of: endpoint))
-        request.stickyAgents = StickyAgentPreference(fieldValue: value)?.selectAgent(among: marks).map { [$0] } ?? []
+        let marks = node.registry.marks(of: client.endpoint).union(node.cluster.remoteMarks(of: client.endpoint))
+        let agent = StickyAgentPreference(fieldValue: value)?.selectAgent(among: marks)
+        client.request.stickyAgents = agent.map { [$0] } ?? []
     }
-}
 
-extension ServerPhases {
     func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason? {
         guard client.checked?.grant == nil else { return nil }
         return server?.access.permissions.exposure.exposureReason(
@@ -86,7 +80,9 @@ extension ServerPhases {
         fields.listener = tcp.resumableListenerID(of: tunnel)?.id
         fields.mark = tunnel?.service.mark
         fields.exposure = exposure(to: client)
-        fields.path = client.streamPath
+        if client.kind == .nodeStream || client.kind == .forwardStream {
+            fields.path = client.request.hasChangedLoop ? .detour : .shared
+        }
         if client.isForwarded, tcp.mayShare, fields.listener != nil { fields.loops = loops(for: client.request) }
 
         let answer = tcp.upgradeResponse(with: fields)
@@ -116,7 +112,7 @@ extension ServerPhases {
         // The WebSocket has replaced the client's connection.
         let peer =
             client.known.node.map { PeerConnection(node: $0, connection: socket, isSending: true) }
-            ?? client.connectionFromPeer ?? client.connectionToPeer
+            ?? PeerConnection(outgoing: client)
         let request = client.request
         let principal = client.principal
         record(.answered(status: 101), of: client)

@@ -76,12 +76,12 @@ extension ServerLoop {
         }
 
         proxy.forEachConnection { client in
-            guard !client.hasMoved, !client.isLocalStream, !client.isShed || client.overdraft?.isOpen == true else {
-                return
-            }
+            guard !client.hasMoved, proxy.http2Client(of: client) == nil else { return }
+            let overdraft = proxy.overdraft(of: client)
+            guard !client.isShed || overdraft?.isOpen == true else { return }
             // Rank a refused connection as the oldest, so that it closes before those without a request.
             let beganAt = client.isShed ? .distantPast : client.known.beganAt
-            add(client, client.endpoint, isIdle: client.state == .idle, beganAt, client.overdraft)
+            add(client, client.endpoint, isIdle: client.state == .idle, beganAt, overdraft)
         }
 
         for (client, endpoint) in singleOwnerHTTP2Clients(owners: owners) {

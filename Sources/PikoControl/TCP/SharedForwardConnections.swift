@@ -33,7 +33,7 @@ final class SharedForwardConnections {
         for client: ClientConnection, head: RequestHead, exposure: PublicExposureClassifier.ExposureReason?
     ) -> SessionOpening {
         let filter = client.resolution.filter
-        if !client.hasChangedLoop, let loop = otherLoopWithTunnel(for: client.endpoint, filter: filter) {
+        if !client.request.hasChangedLoop, let loop = otherLoopWithTunnel(for: client.endpoint, filter: filter) {
             return .otherLoop(loop)
         }
 

@@ -376,6 +376,14 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if hasEnded { downstream?.finishClosing() } else { downstream?.abort() }
     }
 
+    /// Sends a 503 if the response has not begun, and closes the connection.
+    package func closeToShedLoad() {
+        guard state == .exchange, !isShed else { return cut() }
+        isShed = true
+        request.exchange.stopKeepingClient()
+        handle(.shed)
+    }
+
     /// The request has led to another protocol, and both connections belong to another handler from now on.
     package func leaveUpgraded() {
         request.record.status = 101

@@ -44,9 +44,6 @@ extension HTTPProxy {
 }
 
 extension ClientConnection {
-    /// Whether the request has come from another loop. A stream then passes through a socket pair.
-    package var hasChangedLoop: Bool { request.hasChangedLoop }
-
     /// Starts copying the client's early bytes, if the upstream takes them. Call it after sending the request.
     func startForwardingEarlyBytes() {
         guard upstream.connection != nil, proxy.phases.upstreamTakesEarlyBytes(of: self) else { return }

@@ -49,7 +49,8 @@ package struct ProxyRequest: Sendable {
     package var search = UpstreamSearch()
     /// The agents that have answered the client before. One of them is preferred.
     package var stickyAgents: [StickyAgentID] = []
-    var hasChangedLoop = false
+    /// The request has come from another loop. A stream then passes through a socket pair.
+    package var hasChangedLoop = false
     /// A TCP connection that its forward continues through another node if this one ends it.
     var isResumable = false
     /// The request gets a new connection to the service, which closes after it.
