@@ -100,6 +100,42 @@ package struct ProxyRequest: Sendable {
         if !origin.utf8.elementsEqual(value) { origin = String(decoding: value, as: UTF8.self) }
     }
 
+    /// How long a request may outlive its token. Short ones never need to look at the clock.
+    private static let tokenGrace: TimeAmount = .seconds(1)
+
+    /// Makes the exchange and its deadlines. Returns how many of the bytes behind the head are a buffered body.
+    mutating func begin(
+        headLength count: Int, behind: Int, of kind: ClientKind, mayKeepClient: Bool, in proxy: HTTPProxy
+    ) -> Int {
+        var body = RequestBody.whole
+        var buffered = 0
+        if RequestBody.isStreamed(traits.framing) {
+            body = .streamed
+        } else if case .length(let length) = traits.framing {
+            buffered = min(Int(length), behind)
+            message.bodyToCome = length - UInt64(buffered)
+            body = message.bodyToCome == 0 ? .whole : .held
+        }
+
+        // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
+        let knowsEnd = kind.isStream && traits.version == .http11 && !traits.keepAlive
+        // If the request is refused, early bytes behind it must not be read as the next one.
+        let isOnlyRequest = kind == .forwardStream || tcp?.agentForEarlyBytes != nil
+        exchange = HTTPExchange(
+            traits, body: body, mayKeepClient: mayKeepClient && !proxy.isDraining && hasHead && !isOnlyRequest,
+            clientKnowsEnd: knowsEnd)
+        record.requestHeadBytes = UInt64(count)
+        record.requestBytes = UInt64(buffered)
+
+        let now = proxy.loop.now
+        completedAt = now
+        let (readTimeout, writeTimeout) = (proxy.settings.readTimeout, proxy.settings.writeTimeout)
+        if readTimeout > .zero, exchange.isUploading { deadlines.read = now + readTimeout }
+        if writeTimeout > .zero { deadlines.write = now + writeTimeout }
+        if tokenEnd < .distantFuture { deadlines.token = now + Self.tokenGrace }
+        return buffered
+    }
+
     package mutating func use(_ resolution: consuming ResolvedRequest) {
         if resolution.site !== site { counters = nil }
         self.resolution = resolution

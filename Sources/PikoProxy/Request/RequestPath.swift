@@ -12,9 +12,6 @@ import PikoTokens
 // MARK: 1. Site and policies
 
 extension ClientConnection {
-    /// How long a request may outlive its token. Short ones never need to look at the clock.
-    private static let tokenGrace: TimeAmount = .seconds(1)
-
     /// Begins the request whose head is in the first `count` bytes.
     /// - Returns: how many bytes were consumed; 0 if the head is to be read again.
     func begin(_ bytes: HeadReader.Bytes, count: Int) -> Int {
@@ -106,33 +103,9 @@ extension ClientConnection {
     /// Starts the exchange. Returns how many bytes of the body have already arrived and will be buffered.
     func beginExchange(_ count: Int, behind: Int, isProbe: Bool = false) -> Int {
         state = .exchange
-        let traits = request.traits
-        var body = RequestBody.whole
-        var buffered = 0
-        if RequestBody.isStreamed(traits.framing) {
-            body = .streamed
-        } else if case .length(let length) = traits.framing {
-            buffered = min(Int(length), behind)
-            request.message.bodyToCome = length - UInt64(buffered)
-            body = request.message.bodyToCome == 0 ? .whole : .held
-        }
-        // The peer of a stream has announced that it ends with this request, so the response need not repeat it.
-        let knowsEnd = kind.isStream && traits.version == .http11 && !traits.keepAlive
-        // If the request is refused, early bytes behind it must not be read as the next one.
-        let isOnlyRequest = kind == .forwardStream || request.tcp?.agentForEarlyBytes != nil
-        request.exchange = HTTPExchange(
-            traits, body: body, mayKeepClient: !proxy.isDraining && request.hasHead && !isShed && !isOnlyRequest,
-            clientKnowsEnd: knowsEnd)
-        request.record.requestHeadBytes = UInt64(count)
-        request.record.requestBytes = UInt64(buffered)
-        if behind == 0, body != .whole { downstream.askForMore() }
-        let now = proxy.loop.now
-        request.completedAt = now
-        let (readTimeout, writeTimeout) = (proxy.settings.readTimeout, proxy.settings.writeTimeout)
-        if readTimeout > .zero, request.exchange.isUploading { request.deadlines.read = now + readTimeout }
-        if writeTimeout > .zero { request.deadlines.write = now + writeTimeout }
-        if request.tokenEnd < .distantFuture { request.deadlines.token = now + Self.tokenGrace }
-        known.beganAt = now
+        let buffered = request.begin(headLength: count, behind: behind, of: kind, mayKeepClient: !isShed, in: proxy)
+        if behind == 0, request.exchange.isUploading { downstream.askForMore() }
+        known.beganAt = proxy.loop.now
         if known.requests == 0, !request.isForwarded, request.carries != .udp, !isProbe { proxy.arrivals &+= 1 }
         return buffered
     }
