@@ -163,7 +163,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             return readHead(bytes)
         case .exchange:
             if request.exchange.phase == .upgraded { return bytes.count }  // the upstream takes nothing more
-            if upstream.earlyBytesOffset != nil { forwardEarlyBytes(bytes) }
+            if upstream.earlyBytesOffset != nil { upstream.sendEarlyBytes(bytes, of: &request) }
             return request.message.bodyToCome > 0 ? readBufferedBody(bytes) : 0
         case .leaving: return 0
         case .over: return bytes.count

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The steps of RequestPath.swift for the streams of a forward's shared connection: the values that they inherit from
-// the connection, and the early bytes that follow their request head. Loop-confined.
+// The streams of a forward's shared connection, and the values that they inherit from it. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -40,32 +39,5 @@ extension HTTPProxy {
         client.known.forward = origin
         client.known.isCounted = isFirst
         add(client).start()
-    }
-}
-
-extension ClientConnection {
-    /// Starts copying the client's early bytes, if the upstream takes them. Call it after sending the request.
-    func startForwardingEarlyBytes() {
-        guard upstream.connection != nil, proxy.phases.upstreamTakesEarlyBytes(of: self) else { return }
-        upstream.earlyBytesOffset = 0
-        downstream.resume()
-    }
-
-    /// Copies the early bytes that the upstream does not have yet.
-    /// - Parameter bytes: all bytes after the head. They stay unread, so that the next upstream can get them, too.
-    func forwardEarlyBytes(_ bytes: UnsafeRawBufferPointer) {
-        guard request.exchange.phase == .waiting, let connection = upstream.connection else { return }
-
-        while let offset = upstream.earlyBytesOffset, let payload = EarlyBytes.pongPayloadRange(in: bytes, at: offset) {
-            if isTCPStream {
-                EarlyBytes.earlyFrameHeader(for: payload).withUnsafeBytes { _ = connection.write($0, more: true) }
-            }
-            let start = isTCPStream ? payload.lowerBound : offset
-            connection.write(UnsafeRawBufferPointer(rebasing: bytes[start..<payload.upperBound]))
-
-            upstream.earlyBytesOffset = payload.upperBound
-            upstream.isDirty = true
-            request.search.didSendEarlyBytes()
-        }
     }
 }

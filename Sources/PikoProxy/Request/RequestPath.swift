@@ -311,7 +311,7 @@ extension ClientConnection {
             handle(.upstreamDeclined(error))
             proxy.recycle(bytes)
         case .silent(let bytes, let count):
-            receiveSearchProgress(includesLoss: true)
+            upstream.passProgress(in: proxy.responseHead, to: &request.search, includesLoss: true)
             handle(.upstreamSilent)
             proxy.recycle(bytes)
             return bytes.taken(count)

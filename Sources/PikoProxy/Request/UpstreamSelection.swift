@@ -13,12 +13,10 @@ extension ClientConnection {
         // Each attempt has the whole time for its dial.
         if request.tcp != nil { setTimeout(proxy.settings.connectTimeout) }
 
+        // The sessions of a forward are too few and too long to be balanced loosely.
+        let prefersThisLoop = kind != .forwardStream && (known.requests > 0 || kind.isStream || hedge.isActive)
         let wanted = UpstreamRequest(
-            query: query, requestID: request.id,
-            mayShare: request.exchange.isBuffered && (request.tcp?.mayShare ?? !request.traits.isUpgrade)
-                && !request.search.hasUsedPeerSession && request.stickyAgents.isEmpty,
-            isOnlyChance: !request.exchange.isRepeatable, tcp: request.tcp, isGRPC: request.traits.isGRPC,
-            isIsolated: request.isIsolated, grant: request.checked?.grant, isPreflight: request.isPreflight,
+            for: &request, preferredLoop: prefersThisLoop ? proxy.index : nil, isBound: kind == .nodeStream,
             handler: self)
 
         // A copy, because the provider reads `request` during the call.
@@ -42,27 +40,6 @@ extension ClientConnection {
         }
     }
 
-    @inline(__always)
-    private var query: UpstreamQuery {
-        var query = UpstreamQuery(endpoint: request.endpoint, filter: request.resolution.filter)
-        query.preferredLoop = prefersThisLoop ? proxy.index : nil
-        query.isBound = kind == .nodeStream
-        query.isFromPeer = request.localOnly
-        query.isBuffered = request.exchange.isBuffered
-        if request.localOnly, !request.trail.isEmpty { query.trail = request.trail }
-        if !request.stickyAgents.isEmpty { query.stickyAgents = request.stickyAgents }
-        if let tcp = request.tcp {
-            query.holder = tcp.holder
-            query.filter.target = tcp.target.map(TargetDigest.init)
-        }
-        return query
-    }
-
-    /// The sessions of a forward are too few and too long to be balanced loosely.
-    private var prefersThisLoop: Bool {
-        kind != .forwardStream && (known.requests > 0 || kind.isStream || hedge.isActive)
-    }
-
     private func adopt(_ opened: OpenedUpstream) {
         upstream.take(opened, isPrivate: opened.isPrivate || request.traits.logsIn)
         if request.isIsolated { upstream.isDirty = true }
@@ -82,7 +59,12 @@ extension ClientConnection {
         request.record.openedAt = EventLoop.nanoseconds
         let isLast = opened.pool.map { !$0.isOfNode && !opened.isReused } ?? false
         handle(.upstreamOpened(confirmed: opened.isConfirmed, isLast: isLast))
-        if request.tcp?.agentForEarlyBytes != nil { startForwardingEarlyBytes() }
+
+        guard request.tcp?.agentForEarlyBytes != nil, upstream.connection != nil,
+            proxy.phases.upstreamTakesEarlyBytes(of: self)
+        else { return }
+        upstream.earlyBytesOffset = 0
+        downstream.resume()
     }
 
     package func upstreamDidOpen(_ opened: OpenedUpstream) {
@@ -135,17 +117,7 @@ extension ClientConnection {
         proxy.phases.recordServiceFailure(of: self)
         if error != .lost { upstreamWroteNothing() }
         if upstream.isStale { request.search.connectionWasStale() }
-        receiveSearchProgress(includesLoss: error == .lost)
-    }
-
-    func receiveSearchProgress(includesLoss: Bool) {
-        guard let value = proxy.responseHead.fields.value(of: .xPikoSearch) else { return }
-        let progress = SearchProgress(fieldValue: value)
-        if upstream.pool?.isOfNode == true {
-            request.search.receive(progress, includesLoss: includesLoss)
-        } else {
-            request.search.receiveDeliveries(progress.deliveries)
-        }
+        upstream.passProgress(in: proxy.responseHead, to: &request.search, includesLoss: error == .lost)
     }
 
     func upstreamWroteNothing() {

@@ -72,6 +72,24 @@ package struct UpstreamLeg {
     /// nil unless the upstream is a tunnel of this node.
     func agent(in proxy: HTTPProxy) -> (any UpstreamAgent)? { tunnel.flatMap { proxy.phases.agent(behind: $0) } }
 
+    /// Copies the early bytes of a forward that the upstream does not have yet.
+    /// - Parameter bytes: all bytes after the head. They stay unread, so that the next upstream can get them, too.
+    mutating func sendEarlyBytes(_ bytes: UnsafeRawBufferPointer, of request: inout ProxyRequest) {
+        guard request.exchange.phase == .waiting, let connection else { return }
+
+        while let offset = earlyBytesOffset, let payload = EarlyBytes.pongPayloadRange(in: bytes, at: offset) {
+            if tunnel != nil {
+                EarlyBytes.earlyFrameHeader(for: payload).withUnsafeBytes { _ = connection.write($0, more: true) }
+            }
+            let start = tunnel != nil ? payload.lowerBound : offset
+            connection.write(UnsafeRawBufferPointer(rebasing: bytes[start..<payload.upperBound]))
+
+            earlyBytesOffset = payload.upperBound
+            isDirty = true
+            request.search.didSendEarlyBytes()
+        }
+    }
+
     // MARK: The response head
 
     enum Reading {
@@ -171,6 +189,17 @@ package struct UpstreamLeg {
     func cause(in head: ResponseHead) -> ProxyError.Cause? {
         guard head.traits.status >= 500, mayRefuse || isNode else { return nil }
         return head.fields.value(of: .xPikoCause).flatMap { ProxyError.Cause(text: $0) }
+    }
+
+    /// Tells the search what the upstream has already tried.
+    func passProgress(in head: ResponseHead, to search: inout UpstreamSearch, includesLoss: Bool) {
+        guard let value = head.fields.value(of: .xPikoSearch) else { return }
+        let progress = SearchProgress(fieldValue: value)
+        if pool?.isOfNode == true {
+            search.receive(progress, includesLoss: includesLoss)
+        } else {
+            search.receiveDeliveries(progress.deliveries)
+        }
     }
 
     /// The error to report when the upstream refuses a request; nil for a service, whose refusals are ordinary

@@ -32,6 +32,32 @@ package struct UpstreamRequest {
     }
 }
 
+extension UpstreamRequest {
+    /// - Parameter request: `inout` only because that spares a copy.
+    @inline(__always)
+    init(for request: inout ProxyRequest, preferredLoop: Int?, isBound: Bool, handler: any ConnectionHandler) {
+        var query = UpstreamQuery(endpoint: request.endpoint, filter: request.resolution.filter)
+        query.preferredLoop = preferredLoop
+        query.isBound = isBound
+        query.isFromPeer = request.localOnly
+        query.isBuffered = request.exchange.isBuffered
+        if request.localOnly, !request.trail.isEmpty { query.trail = request.trail }
+        if !request.stickyAgents.isEmpty { query.stickyAgents = request.stickyAgents }
+        if let tcp = request.tcp {
+            query.holder = tcp.holder
+            query.filter.target = tcp.target.map(TargetDigest.init)
+        }
+
+        self.init(
+            query: query, requestID: request.id,
+            mayShare: request.exchange.isBuffered && (request.tcp?.mayShare ?? !request.traits.isUpgrade)
+                && !request.search.hasUsedPeerSession && request.stickyAgents.isEmpty,
+            isOnlyChance: !request.exchange.isRepeatable, tcp: request.tcp, isGRPC: request.traits.isGRPC,
+            isIsolated: request.isIsolated, grant: request.checked?.grant, isPreflight: request.isPreflight,
+            handler: handler)
+    }
+}
+
 /// A connection to an upstream. It can be written to immediately, reading is off, and the requested handler is set.
 package struct OpenedUpstream {
     var connection: Connection
