@@ -199,7 +199,10 @@ package final class HTTPProxy {
 
     /// Nothing is heard from a tunnel's agent: requests that wait for its response try another way where possible.
     package func isSilent(_ tunnel: TunnelID) {
-        for connection in connections where connection.upstream.tunnel == tunnel { connection.tunnelDidFallSilent() }
+        for client in connections where client.upstream.tunnel == tunnel {
+            // A forward that gets heartbeats does not dial again, so the node itself must try another tunnel.
+            client.handle(client.request.tcp?.takesHeartbeats == true ? .upstreamDeclined(.declined) : .upstreamSilent)
+        }
     }
 
     /// Call it before aborting the tunnel of an agent that may still carry out its requests.

@@ -118,7 +118,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         request.completedAt = proxy.loop.now
         if request.hasHead { connection.startReading() }
         clocks.state = arrival.deadline
-        if sendsHeartbeats { scheduleHeartbeat() }
+        if request.sendsHeartbeats { clocks.check = known.beganAt + DialHeartbeat.interval }
         if request.exchange.isUploading { scheduleUploadStallCheck() }
         updateDeadline()
         selectUpstream()

@@ -91,7 +91,11 @@ extension ClientConnection {
 
     private func checkProgress() {
         clocks.check = .distantFuture
-        if sendsHeartbeats { return sendHeartbeat() }
+        if request.sendsHeartbeats {
+            let isWaiting = DialHeartbeat.send(to: downstream, for: &request)
+            if isWaiting { clocks.check = proxy.loop.now + DialHeartbeat.interval }
+            return
+        }
         if known.hasEnded, !request.exchange.isUploading { return checkHalfClosedClient() }
         // If data is queued for the upstream, the upstream is the slow side. The response timeout covers that.
         handle(.uploadWatched(moving: bodyBytes != clocks.bytes || (upstream.connection?.queued ?? 0) > 0))

@@ -6,36 +6,26 @@
 import PikoCore
 import PikoEngine
 
-extension ClientConnection {
+enum DialHeartbeat {
     /// Must be well below 4 s, the silence after which a forward dials again.
-    private static let heartbeatInterval: TimeAmount = .seconds(2)
+    static let interval: TimeAmount = .seconds(2)
 
-    /// Only the node that the forward has dialled sends heartbeats. If a peer sent the early 101, the dialled node
-    /// could no longer retry with another peer.
-    var sendsHeartbeats: Bool { request.tcp?.takesHeartbeats == true && !request.isForwarded }
-
-    func scheduleHeartbeat() { clocks.check = known.beganAt + Self.heartbeatInterval }
-
-    func sendHeartbeat() {
+    /// Returns false if the upgrade no longer waits.
+    static func send(to client: Connection, for request: inout ProxyRequest) -> Bool {
         let phase = request.exchange.phase
-        guard let tcp = request.tcp, phase == .selecting || phase == .waiting else { return }
-        clocks.check = proxy.loop.now + Self.heartbeatInterval
+        guard let tcp = request.tcp, phase == .selecting || phase == .waiting else { return false }
 
         if request.isUpgradedEarly {
-            ServerWebSocketFrame.pong.withUnsafeBytes { _ = downstream.write($0) }
-            return
+            ServerWebSocketFrame.pong.withUnsafeBytes { _ = client.write($0) }
+            return true
         }
 
         request.isUpgradedEarly = true
         // Allow no further request: after the 101, an ingress no longer parses this connection, so a client could forge
         // X-Forwarded-For.
         request.exchange.stopKeepingClient()
-        downstream.write(tcp.earlyUpgradeResponse)
-    }
-
-    /// A forward that gets heartbeats does not dial again, so the node itself must try another tunnel.
-    func tunnelDidFallSilent() {
-        handle(request.tcp?.takesHeartbeats == true ? .upstreamDeclined(.declined) : .upstreamSilent)
+        client.write(tcp.earlyUpgradeResponse)
+        return true
     }
 }
 

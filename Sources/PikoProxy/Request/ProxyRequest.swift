@@ -75,6 +75,9 @@ package struct ProxyRequest: Sendable {
     var carries: ServiceProtocol { resolution.speaks }
     /// Empty on an agent.
     var endpoint: String { site.endpoint }
+    /// Only the node that the forward has dialled sends heartbeats. If a peer sent the early 101, the dialled node
+    /// could no longer retry with another peer.
+    var sendsHeartbeats: Bool { tcp?.takesHeartbeats == true && !isForwarded }
 
     /// Resets everything but the token, the site and the origin, which the next request on the connection often
     /// repeats.

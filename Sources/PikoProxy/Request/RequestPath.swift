@@ -153,7 +153,7 @@ extension ClientConnection {
         case .startUpload: startUpload()
         case .stopUpload: if flows.stopUpload(record: &request.record) { downstream.startReading() }
         case .startClock:
-            if sendsHeartbeats { scheduleHeartbeat() }
+            if request.sendsHeartbeats { clocks.check = known.beganAt + DialHeartbeat.interval }
             setTimeout(responseTimeout)
         case .stopClock: setTimeout(.zero)
         case .startLinger: startLinger()
