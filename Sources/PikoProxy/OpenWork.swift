@@ -12,7 +12,7 @@ extension HTTPProxy {
         var earlier = 0
         var later = 0
         forEachConnection { client in
-            guard client.delaysShutdown else { return }
+            guard delaysShutdown(client) else { return }
             if client.known.beganAt <= time {
                 earlier += 1
             } else if !client.request.traits.isUpgrade, !client.upstream.isEventStream {
@@ -21,23 +21,21 @@ extension HTTPProxy {
         }
         return (earlier, later)
     }
-}
 
-extension ClientConnection {
     /// Whether exiting now would lose data of this client that waiting would deliver.
-    fileprivate var delaysShutdown: Bool {
-        guard let downstream, !hasMoved else { return false }
-        switch state {
-        case .idle: return reader.hasBegun || downstream.queued > 0
+    private func delaysShutdown(_ client: ClientConnection) -> Bool {
+        guard let downstream = client.downstream, !client.hasMoved else { return false }
+        switch client.state {
+        case .idle: return client.reader.hasBegun || downstream.queued > 0
         // Always wait for a closing stream, because it ends only when its peer has read everything.
-        case .over: return kind.isStream || downstream.queued > 0
+        case .over: return client.kind.isStream || downstream.queued > 0
         case .asking, .leaving: return true
         case .exchange:
-            if request.carries == .udp { return false }
-            guard isUpgraded, let tcp = request.tcp else { return true }
+            if client.request.carries == .udp { return false }
+            guard client.isUpgraded, let tcp = client.request.tcp else { return true }
             // A client of Piko 0.9 that has closed its side receives nothing more.
-            let isAbandoned = !tcp.offersHalfClose && downstream.hasEnded && upstream.connection?.queued ?? 0 == 0
-            return !request.isResumable && !isAbandoned
+            let isAbandoned = !tcp.offersHalfClose && downstream.hasEnded
+            return !client.request.isResumable && (!isAbandoned || client.upstream.connection?.queued ?? 0 > 0)
         }
     }
 }

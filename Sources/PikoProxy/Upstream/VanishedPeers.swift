@@ -8,36 +8,28 @@ import PikoEngine
 
 extension HTTPProxy {
     private static let reuseCheckInterval: TimeAmount = .milliseconds(500)
+    /// Time without a TCP acknowledgement after which the peer counts as gone. A working network needs under 0.5 s.
+    private static let maxSilence: TimeAmount = .seconds(2)
 
     /// Starts the periodic check. Call it when a request was sent on a connection that had been idle.
     func watchReusedConnections() {
-        let timer = reuseTimer ?? Timer(on: loop) { [unowned self] in checkReusedConnections() }
+        let timer = reuseTimer ?? Timer(on: loop) { [unowned self] in forEachConnection(retryIfPeerVanished) }
         reuseTimer = timer
         if !timer.isArmed { timer.arm(Self.reuseCheckInterval) }
     }
 
-    private func checkReusedConnections() {
-        forEachConnection { if $0.retryIfPeerVanished() { watchReusedConnections() } }
-    }
-}
+    /// Retries a repeatable request on another connection if the peer has not acknowledged it for `maxSilence`.
+    private func retryIfPeerVanished(_ client: ClientConnection) {
+        let exchange = client.request.exchange
+        guard client.state == .exchange, exchange.phase == .waiting, exchange.isRepeatable, client.upstream.isPooled,
+            let connection = client.upstream.connection
+        else { return }
 
-extension ClientConnection {
-    /// Time without a TCP acknowledgement after which the peer counts as gone. A working network needs under 0.5 s.
-    private static let maxSilence: TimeAmount = .seconds(2)
-
-    /// Retries a repeatable request on another connection if the peer has not acknowledged it for `maxSilence`. Returns
-    /// whether to check again.
-    fileprivate func retryIfPeerVanished() -> Bool {
-        guard state == .exchange, request.exchange.phase == .waiting, request.exchange.isRepeatable, upstream.isPooled,
-            let connection = upstream.connection
-        else { return false }
-
-        let sentAt = max(request.completedAt, Deadline(uptime: .milliseconds(request.record.openedAt / 1_000_000)))
-        if request.exchange.isUploading || proxy.loop.now < sentAt + Self.maxSilence { return true }
-
+        let openedAt = Deadline(uptime: .milliseconds(client.request.record.openedAt / 1_000_000))
+        if exchange.isUploading || loop.now < max(client.request.completedAt, openedAt) + Self.maxSilence {
+            return watchReusedConnections()
+        }
         let silence = connection.unheardFor
-        guard silence >= Self.maxSilence else { return silence > .zero }
-        loseUpstream()
-        return false
+        if silence >= Self.maxSilence { client.loseUpstream() } else if silence > .zero { watchReusedConnections() }
     }
 }
