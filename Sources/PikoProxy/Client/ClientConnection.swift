@@ -251,12 +251,9 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         }
         guard connection === downstream else { return dropSpareUpstream(connection) }
         if state == .exchange { handle(.clientGone) }
-        pin.close()
         cancelWaitingRequest()
         reader.end(in: proxy)
-        state = .over
-        deadline = .distantFuture
-        proxy.remove(self)
+        leaveProxy()
         if !hasMoved, kind != .http2Stream { proxy.owner?.clientDidEnd() }
     }
 
@@ -331,11 +328,15 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     // MARK: Ends
 
-    /// Closes the connection after sending what is queued.
-    func close() {
+    private func end() {
         pin.close()
         state = .over
         deadline = .distantFuture
+    }
+
+    /// Closes the connection after sending what is queued.
+    func close() {
+        end()
         downstream.close()
         if proxy.isDraining || isShed { limitClose() }
     }
@@ -343,9 +344,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     /// Sends what is queued, and then shows that the response is incomplete. A node sees that from its framing, if
     /// possible: a reset would destroy what Piko 0.9 has buffered.
     private func breakOff() {
-        pin.close()
-        state = .over
-        deadline = .distantFuture
+        end()
         downstream.markRecordIncomplete()
         if kind == .nodeStream, request.exchange.showsBreak { downstream.close() } else { downstream.breakOff() }
     }
@@ -367,10 +366,8 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package func cut() {
         if state == .exchange { return handle(.clientGone) }
         cancelWaitingRequest()
-        pin.close()
         let hasEnded = state == .over
-        state = .over
-        deadline = .distantFuture
+        end()
         guard !hasMoved else { return }
         // The system already has the remaining data and continues to deliver it.
         if hasEnded { downstream?.finishClosing() } else { downstream?.abort() }
@@ -395,18 +392,14 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
 
     /// The connection belongs to another handler from now on.
     func leaveProxy() {
-        pin.close()
-        state = .over
-        deadline = .distantFuture
+        end()
         proxy.remove(self)
     }
 
     /// The connection belongs to another loop from now on.
     func didMove() {
-        pin.close()
-        state = .over
+        end()
         hasMoved = true
-        deadline = .distantFuture
     }
 
     // MARK: Draining
