@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The address of a connection's peer, and how the client's address (`ClientAddress`) is derived from it.
+// The address of a connection's peer, and conversions between the types of addresses.
 
 import PikoCore
 import PikoEngine
@@ -17,24 +17,6 @@ package final class CachedRemoteAddress {
     }
 
     deinit { text.deallocate() }
-}
-
-extension ClientConnection {
-    /// Computes the client's address for the current request.
-    /// - Parameter fields: nil if the client sends no head.
-    package func resolveClientAddress(_ fields: HeadFields?) {
-        let proxies = proxy.settings.trustedProxies
-        if request.isForwarded, let fields {
-            request.client = ClientAddress(forwarded: fields, proxies)
-        } else if let forward = known.forward {
-            request.client = forward.client
-        } else {
-            request.client = ClientAddress(
-                peer: fields == nil ? peerAddress : peer.socket, fields: fields, proxies: proxies)
-        }
-    }
-
-    package var sender: NumericAddress? { request.client.host }
 }
 
 extension Connection {

@@ -103,6 +103,26 @@ package final class TCPClientHandshake: Sendable {
 extension ClientConnection {
     /// Whether the upstream is an agent's stream that carries a TCP client's raw bytes instead of an HTTP request.
     var isTCPStream: Bool { request.tcp != nil && upstream.tunnel != nil }
+
+    /// On a server: the agent has accepted a TCP client's stream. A network listener first sends its dial result.
+    func agentDidAccept(_ stream: Connection) {
+        if request.tcp?.target != nil, request.tcp?.holder == nil { return stream.startReading() }
+        proxy.phases.join(self)
+    }
+
+    /// Reads a network listener's dial result. Returns how many bytes were consumed.
+    func readTargetDialResult(_ bytes: UnsafeRawBufferPointer) -> Int {
+        guard let first = bytes.first else { return 0 }
+        let answer = bytes.starts(with: TargetDialResult.specialAddress.bytes) ? bytes[1] : first
+        guard let error = TargetDialResult.error(of: answer) else {
+            proxy.phases.join(self)
+            return 1
+        }
+
+        upstreamWroteNothing()
+        handle(.upstreamDeclined(error))
+        return bytes.count
+    }
 }
 
 extension ClusterListenerID {

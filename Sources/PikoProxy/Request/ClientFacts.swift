@@ -61,4 +61,20 @@ extension ClientConnection: PolicyInput {
             yield &proxy.edits!
         }
     }
+
+    /// Computes the client's address for the current request.
+    /// - Parameter fields: nil if the client sends no head.
+    package func resolveClientAddress(_ fields: HeadFields?) {
+        let proxies = proxy.settings.trustedProxies
+        if request.isForwarded, let fields {
+            request.client = ClientAddress(forwarded: fields, proxies)
+        } else if let forward = known.forward {
+            request.client = forward.client
+        } else {
+            request.client = ClientAddress(
+                peer: fields == nil ? peerAddress : peer.socket, fields: fields, proxies: proxies)
+        }
+    }
+
+    package var sender: NumericAddress? { request.client.host }
 }

@@ -176,4 +176,28 @@ extension ClientConnection {
             endRequest()
         }
     }
+
+    /// The maximum number of unread bytes that a connection buffers.
+    private static let maxUnread = 64 * 1024
+
+    /// On an agent: refuses a form that may override the method or the path.
+    /// - Returns: false if more of the body must arrive. The head is read again then.
+    func checkFormForMethodOverride(_ bytes: HeadReader.Bytes, headLength count: Int, destination: inout Destination)
+        -> Bool
+    {
+        let body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
+        switch MethodOverrideScanner.scanForm(on: proxy.requestHead, body: body) {
+        case .absent: break
+        case .needsMore where bytes.copy == nil && count + MethodOverrideScanner.maxLength <= Self.maxUnread:
+            // Send 100 Continue on behalf of the service, which receives the head only after the body has been checked.
+            if body.isEmpty, proxy.requestHead.traits.expectsContinue {
+                downstream.write("HTTP/1.1 100 Continue\r\n\r\n")
+            }
+            reader.reset()
+            return false
+        case .needsMore, .unscannable: destination = .nowhere(.notListed(because: .unscannableForm))
+        case .possible: destination = .nowhere(.notListed(because: .overridingParameter))
+        }
+        return true
+    }
 }
