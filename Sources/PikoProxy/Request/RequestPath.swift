@@ -280,28 +280,7 @@ extension ClientConnection {
                 joinToPeerWebSocket()
                 return bytes.taken(count)
             }
-            forwarded.body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
-            forwarded.taken = count
-            let response = upstream.response
-            if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
-                recorder.logFailure(of: &request, level: .warn, error: "upstream unreachable", cause: cause.text)
-                proxy.phases.recordServiceFailure(of: self)
-            }
-            // Some TLS servers respond to plain HTTP with a 400. The probe lets the agent log a hint for them, too.
-            if response.status == 400, let pool = upstream.pool, pool.uses == 1, pool.mayNeedTLS {
-                pool.probeForTLS { _ in }
-            }
-            if response.status >= 400, let permission = responder.preflightResponse(to: request) {
-                admission.refusal = .answer(permission)
-                handle(.upstreamDeclined(.refusedByPolicy))
-                return new.count
-            }
-            // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
-            let isFutile =
-                response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
-            handle(isFutile ? .upstreamDeclined(.http1Required) : .responseHead(response))
-            forwarded.body = UnsafeRawBufferPointer(start: nil, count: 0)
-            return bytes.taken(forwarded.taken)
+            return forwardResponse(bytes, headLength: count) ? bytes.taken(forwarded.taken) : new.count
         case .refused(let bytes, let count, let error):
             recordRefusal(error)
             // A refusal that has arrived completely leaves the connection usable.
@@ -328,6 +307,32 @@ extension ClientConnection {
             proxy.recycle(bytes)
         }
         return new.count
+    }
+
+    /// Returns false if the proxy has responded instead.
+    private func forwardResponse(_ bytes: HeadReader.Bytes, headLength count: Int) -> Bool {
+        forwarded.body = UnsafeRawBufferPointer(rebasing: bytes.all[count...])
+        forwarded.taken = count
+        let response = upstream.response
+        if response.status >= 500, let cause = upstream.cause(in: proxy.responseHead) {
+            recorder.logFailure(of: &request, level: .warn, error: "upstream unreachable", cause: cause.text)
+            proxy.phases.recordServiceFailure(of: self)
+        }
+        // Some TLS servers respond to plain HTTP with a 400. The probe lets the agent log a hint for them, too.
+        if response.status == 400, let pool = upstream.pool, pool.uses == 1, pool.mayNeedTLS {
+            pool.probeForTLS { _ in }
+        }
+        if response.status >= 400, let permission = responder.preflightResponse(to: request) {
+            admission.refusal = .answer(permission)
+            handle(.upstreamDeclined(.refusedByPolicy))
+            return false
+        }
+        // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
+        let isFutile =
+            response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
+        handle(isFutile ? .upstreamDeclined(.http1Required) : .responseHead(response))
+        forwarded.body = UnsafeRawBufferPointer(start: nil, count: 0)
+        return true
     }
 
     /// The upstream gave no HTTP response. Before an agent reports that, it finds out whether the service speaks TLS.
