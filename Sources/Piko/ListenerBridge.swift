@@ -142,7 +142,7 @@ final class ListenerBridge: UpstreamTunnelsHandler, Sendable {
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode) {
-        if tunnels.settings.resumeTimeout > .zero, !node.sendsPreambles {
+        if tunnels.settings.resumeTimeout > .zero, !node.supports.contains(.preambles) {
             resumptionWarning.log(endpoint: endpoint, missingHeader: "x-piko-resume")
         }
         wake { $0.isConnected = true }

@@ -339,13 +339,10 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.serve(request)
     }
 
-    func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
-        namesCallers: Bool
-    ) {
+    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode) {
         owner.recordUse()
-        (service as? UDPService)?.serve(channel: stream, from: node, namesCallers: namesCallers) { [weak tunnels] in
-            tunnels?.request(forLaneOf: $0, on: nodeID)
+        (service as? UDPService)?.serve(channel: stream, from: node) { [weak tunnels] in
+            tunnels?.request(forLaneOf: $0, on: node.id)
         }
     }
 
@@ -394,7 +391,9 @@ final class AgentListener: UpstreamTunnelsHandler {
                     "hint", "no rule of the server mentions them: correct \(owner.names["allow"]), or ask its operator")
             }
         }
-        if configuration.protocol.hasConnections, owner.configuration.connect.resume > .zero, !node.sendsPreambles {
+        if configuration.protocol.hasConnections, owner.configuration.connect.resume > .zero,
+            !node.supports.contains(.preambles)
+        {
             log.reportNoResumption(of: configuration.endpointID, missingHeader: "x-piko-resume")
         }
         if configuration.standby, !node.confirmsStandby {

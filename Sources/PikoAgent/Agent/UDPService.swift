@@ -85,13 +85,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     // MARK: Channels
 
-    /// - Parameter node: the address at which the tunnel reached its node.
-    func serve(
-        channel stream: Connection, from node: SocketAddress?, namesCallers: Bool,
-        lanes request: @escaping UDPChannelLanes.RequestBuilder
-    ) {
+    func serve(channel stream: Connection, from node: TunnelNode, request: @escaping UDPChannelLanes.RequestBuilder) {
         // This fails only if the stream has closed or memory is short. The node then sees the abort.
-        guard !isDraining, let channel = try? PacketChannel(on: stream, isNode: false, at: node, handler: self) else {
+        guard !isDraining, let channel = try? PacketChannel(on: stream, isNode: false, at: node.address, handler: self)
+        else {
             return stream.abort()
         }
 
@@ -99,7 +96,7 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
             logTransportChange($0)
         }
         channels[ObjectIdentifier(channel)] = (channel, lanes)
-        if namesCallers { channelsWithHeaders.insert(ObjectIdentifier(channel)) }
+        if node.supports.contains(.callers) { channelsWithHeaders.insert(ObjectIdentifier(channel)) }
         if resolveTimer == nil { scheduleResolve() }
     }
 

@@ -14,16 +14,8 @@ import PikoEngine
 /// delayed dial that would displace a newer one. If resuming takes long, the listener also dials a new tunnel for new
 /// streams.
 final class SessionResumer {
-    /// The node that holds the session, and the secret that permits resuming it.
-    struct TargetNode {
-        let id: String?
-        /// nil if the agent dials through a proxy.
-        let address: SocketAddress?
-        let secret: String
-    }
-
     private let session: TunnelSession
-    private let node: TargetNode
+    private let node: TunnelNode
     private let queue: DialQueue?
     private var ticket: DialQueue.Ticket?
     private let listeners: () -> [UpstreamTunnels]
@@ -37,12 +29,14 @@ final class SessionResumer {
     /// When the current connection resumed the session. nil after a cut, which is no sign of an MTU black hole.
     private var resumedAt: Deadline?
 
+    /// Returns nil if the session cannot be resumed.
     /// - Parameters:
     ///   - queue: where the dials of a session without streams wait; nil: they start at once.
     ///   - listeners: returns those that may have a tunnel on this connection.
-    init(
-        of session: TunnelSession, to node: TargetNode, queue: DialQueue?, listeners: @escaping () -> [UpstreamTunnels]
+    init?(
+        of session: TunnelSession, to node: TunnelNode, queue: DialQueue?, listeners: @escaping () -> [UpstreamTunnels]
     ) {
+        guard node.sessionSecret != nil else { return nil }
         self.session = session
         self.node = node
         self.queue = queue

@@ -46,10 +46,10 @@ public final class SharedConnections {
         }
 
         private func prepareResumer(_ session: TunnelSession) {
-            guard resumer == nil, let secret = node.sessionSecret else { return }
-            resumer = SessionResumer(
-                of: session, to: SessionResumer.TargetNode(id: node.id, address: node.address, secret: secret),
-                queue: nil, listeners: { [unowned self] in Array(owner.listeners.values) })
+            guard resumer == nil else { return }
+            resumer = SessionResumer(of: session, to: TunnelNode(node), queue: nil) { [unowned self] in
+                Array(owner.listeners.values)
+            }
         }
 
         func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

@@ -78,7 +78,7 @@ public final class UDPChannelLanes {
 
     private func dialDidEnd(_ result: Result<Connection, DialFailure>, node: AnsweringNode) {
         switch result {
-        case .success(let socket) where node.hasChannels:
+        case .success(let socket) where node.supports.contains(.channels):
             channel.add(lane: socket)
             refusals = 0
             backoff.reset()

@@ -92,11 +92,11 @@ public struct UpstreamTunnelSettings: Sendable {
 
     /// Builds the request that resumes a tunnel or a shared connection. Like that of a lane, it names no endpoint.
     /// - Throws: `DialFailure.token`.
-    func resumeRequest(to node: SessionResumer.TargetNode, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
+    func resumeRequest(to node: TunnelNode, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
         -> WebSocketRequest
     {
         var request = try request("", timeout: timeout)
-        request.handshake.session = node.secret
+        request.handshake.session = node.sessionSecret
         request.handshake.attempt = attempt
         request.handshake.node = node.id
         return request
@@ -153,9 +153,7 @@ public struct UpstreamTunnelSettings: Sendable {
         var handshake = request.handshake
         (handshake.listener, handshake.process) = (String(listener, radix: 16), Self.agent)
         (handshake.connected, handshake.visited) = (connected, visited)
-        (handshake.takesNotes, handshake.takesCertificateNotes) = (true, true)
-        handshake.takesKeyNotes = true
-        handshake.renewsToken = true
+        handshake.supports = [.sharingNotices, .certificateNotices, .keyNotices, .renewal]
         handshake.lock = ProcessLifetimeLock.own
         if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive
@@ -206,13 +204,7 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     /// A client of a network listener has arrived. Answer it now or later.
     func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest)
     /// The node has opened a channel for UDP clients.
-    /// - Parameters:
-    ///   - node: where the tunnel has reached it.
-    ///   - nodeID: its name, for the dials of lanes.
-    ///   - namesCallers: the first packet of each client begins with a StreamAuditHeader.
-    func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
-        namesCallers: Bool)
+    func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode)
     /// A tunnel has opened. The `id` is nil for an original node, which does not report its name.
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode)
     /// Another agent has begun to serve the endpoint.
@@ -252,10 +244,7 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest) { request.refuse(.declined) }
     public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader) {}
-    public func tunnels(
-        _ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: SocketAddress?, nodeID: String?,
-        namesCallers: Bool
-    ) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure) {}

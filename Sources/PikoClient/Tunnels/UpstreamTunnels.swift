@@ -12,20 +12,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private final class Tunnel {
         let number: UInt32
         let session: TunnelSession
-        let sendsPreambles: Bool
-        let hasChannels: Bool
-        let takesHealth: Bool
-        let takesOutages: Bool
-        let takesReasons: Bool
-        let takesAnyNote: Bool
-        let namesCallers: Bool
-        let address: SocketAddress?
-        /// nil for Piko 0.9.
-        let nodeID: String?
-        /// nil if the tunnel can have no lanes.
-        let laneSecret: String?
-        /// nil if the tunnel cannot be resumed, or only with its shared connection.
-        let sessionSecret: String?
+        let node: TunnelNode
         var life = TunnelStateMachine()
         var token: TunnelTokenRenewal
         var timer: Timer?
@@ -34,22 +21,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         /// The listener was disabled while the tunnel had streams. Their last bytes must not arrive after a resumption.
         var hasDisabledStreams = false
 
-        init(number: UInt32, session: TunnelSession, node: AnsweringNode, wantsCallers: Bool, tokenHash: Int) {
+        init(number: UInt32, session: TunnelSession, node: TunnelNode, tokenHash: Int) {
             self.number = number
             self.session = session
-            sendsPreambles = node.sendsPreambles
-            hasChannels = node.hasChannels
-            takesHealth = node.takesHealth
-            takesOutages = node.takesOutages
-            takesReasons = node.takesReasons
-            takesAnyNote = node.takesAnyNote
-            namesCallers = wantsCallers && node.namesCallers
-            address = node.address
-            nodeID = node.id
-            laneSecret = node.laneSecret
-            sessionSecret = node.sessionSecret
+            self.node = node
             token = TunnelTokenRenewal(accepted: tokenHash)
         }
+
+        func supports(_ features: PeerSupport) -> Bool { node.supports.contains(features) }
     }
 
     private enum Stage { case running, stopping, ended }
@@ -175,14 +154,14 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// Reports that the endpoint is given up on purpose, so that it is not listed as offline. Call `goAway` next.
     public func announceWithdrawal() {
-        for tunnel in tunnels where tunnel.takesAnyNote { tunnel.session.note(code: ServiceHealth.withdrawn.code) }
+        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: ServiceHealth.withdrawn.code) }
     }
 
     /// The report that makes a tunnel's node prefer a replacement; nil: there is none. A node that does not know
     /// `stopping` avoids an unhealthy service, but refuses the replacement of an exclusive agent.
     private func stopReport(for tunnel: Tunnel) -> ServiceHealth? {
-        if tunnel.takesOutages { return .stopping }
-        return tunnel.takesHealth && !settings.isExclusive ? .fails(503) : nil
+        if tunnel.supports(.outages) { return .stopping }
+        return tunnel.supports(.health) && !settings.isExclusive ? .fails(503) : nil
     }
 
     /// Drains all tunnels: asks the servers to open no new streams. Open streams continue; each tunnel closes after its
@@ -312,7 +291,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         // A report in the tunnel would come too late for the first requests.
         let isUnchecked = reportedHealth != .healthy
         request.handshake.isUnchecked = isUnchecked
-        request.last = tunnels.compactMap(\.address) + occupied
+        request.last = tunnels.compactMap(\.node.address) + occupied
         let completion: WebSocketDial.Completion = { [self, lanes = request.handshake.lanes] result in
             let node = dialling?.node ?? AnsweringNode()
             dialDidEnd()
@@ -367,13 +346,11 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
             let session = try TunnelSession.start(on: socket, settings: agreed, handler: self)
-            let tunnel = Tunnel(
-                number: lastNumber, session: session, node: node, wantsCallers: settings.wantsCallers,
-                tokenHash: tokenHash)
+            let tunnel = Tunnel(number: lastNumber, session: session, node: TunnelNode(node), tokenHash: tokenHash)
             tunnels.append(tunnel)
             if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tellHealth(tunnel) }
-            if isServiceDown, node.takesAnyNote { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
-            for report in targets.values where node.takesAnyNote { session.note(code: report.code) }
+            if isServiceDown, tunnel.supports(.anyNotice) { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
+            for report in targets.values where tunnel.supports(.anyNotice) { session.note(code: report.code) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -398,30 +375,30 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// Lets the nodes queue requests while the service restarts.
     public func report(_ outage: ServiceOutageReport) {
         isServiceDown = outage != .ended
-        for tunnel in tunnels where tunnel.takesOutages { tunnel.session.note(code: outage.code) }
+        for tunnel in tunnels where tunnel.supports(.outages) { tunnel.session.note(code: outage.code) }
     }
 
     /// Makes the nodes prefer other agents for a target, or ends that.
     public func report(_ health: TargetHealth) {
         targets[health.target] = health.state == .responds ? nil : health
-        for tunnel in tunnels where tunnel.takesAnyNote { tunnel.session.note(code: health.code) }
+        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: health.code) }
     }
 
     /// Passes an error on to the list of problems.
     public func report(_ error: AgentError) {
-        let receivers = tunnels.filter(\.takesAnyNote)
+        let receivers = tunnels.filter { $0.supports(.anyNotice) }
         for tunnel in receivers.suffix(error.isSessionError ? 1 : .max) { tunnel.session.note(code: error.code) }
     }
 
     private func reportReach() {
-        for tunnel in tunnels where tunnel.takesAnyNote { tunnel.session.note(code: plan.reach.rawValue) }
+        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: plan.reach.rawValue) }
     }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        guard tunnel.takesHealth else { return }
+        guard tunnel.supports(.health) else { return }
         let stop = isStopAnnounced ? stopReport(for: tunnel) : nil
         let health = reportedHealth
-        let reports: [ServiceHealth?] = tunnel.takesReasons ? [health, stop] : [stop ?? health.forOlderNodes]
+        let reports: [ServiceHealth?] = tunnel.supports(.reasons) ? [health, stop] : [stop ?? health.forOlderNodes]
         for case let report? in reports { tunnel.session.note(code: report.code) }
     }
 
@@ -491,13 +468,12 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     }
 
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
-        let tunnel = tunnel(of: session)
-        let (namesCallers, hasPreamble) = (tunnel?.namesCallers == true, tunnel?.sendsPreambles == true)
+        guard let tunnel = tunnel(of: session) else { return }
+        let namesCallers = settings.wantsCallers && tunnel.supports(.callers)
         let hasHeader = namesCallers && settings.service.hasConnections
-        if tunnel?.hasChannels == true {
-            handler.tunnels(
-                self, didAcceptChannel: stream, from: tunnel?.address, nodeID: tunnel?.nodeID,
-                namesCallers: namesCallers)
+        let hasPreamble = tunnel.supports(.preambles)
+        if tunnel.supports(.channels) {
+            handler.tunnels(self, didAcceptChannel: stream, from: tunnel.node)
         } else if hasHeader || hasPreamble {
             resumables.take(stream, hasHeader: hasHeader, hasPreamble: hasPreamble)
         } else {
@@ -563,18 +539,18 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func sessionIsServed(_ session: TunnelSession) {
         guard let tunnel = tunnel(of: session) else { return }
         tunnel.life.drainDidFinish()
-        if !keepsDrainedTunnels || !tunnel.takesAnyNote { session.close() }
+        if !keepsDrainedTunnels || !tunnel.supports(.anyNotice) { session.close() }
         if stage == .stopping { handler.tunnelsDidServe(self) }
     }
 
     public func session(_ session: TunnelSession, lacksLanes count: Int) {
-        guard let tunnel = tunnel(of: session), let secret = tunnel.laneSecret else { return }
+        guard let tunnel = tunnel(of: session), let secret = tunnel.node.laneSecret else { return }
         guard settings.lanes > 0 else { return session.reportLanesUnavailable() }
         tunnel.lanes =
             tunnel.lanes
             ?? TunnelLanes(
-                of: session, at: tunnel.address, siblings: tunnels.filter { $0 !== tunnel }.map(\.address),
-                request: { [unowned self, id = tunnel.nodeID] in try? settings.laneRequest(secret: secret, node: id) },
+                of: session, at: tunnel.node.address, siblings: tunnels.filter { $0 !== tunnel }.map(\.node.address),
+                request: { [unowned self, id = tunnel.node.id] in try? settings.laneRequest(secret: secret, node: id) },
                 onFailure: { [unowned self] in handler.tunnels(self, laneDidFail: "cannot dial: \($0)") })
         tunnel.lanes?.dialLanes(missingCount: count)
     }
@@ -623,13 +599,12 @@ extension UpstreamTunnels {
     }
 
     private func prepareResumer(of tunnel: Tunnel) {
-        guard tunnel.resumer == nil, let secret = tunnel.sessionSecret else { return }
-        let node = SessionResumer.TargetNode(id: tunnel.nodeID, address: tunnel.address, secret: secret)
-        tunnel.resumer = SessionResumer(of: tunnel.session, to: node, queue: queue) { [unowned self] in [self] }
+        guard tunnel.resumer == nil else { return }
+        tunnel.resumer = SessionResumer(of: tunnel.session, to: tunnel.node, queue: queue) { [unowned self] in [self] }
     }
 
     /// - Throws: `DialFailure.token`.
-    func resumeRequest(to node: SessionResumer.TargetNode, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
+    func resumeRequest(to node: TunnelNode, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
         -> WebSocketRequest
     {
         var request = try settings.resumeRequest(to: node, attempt: attempt, timeout: timeout)

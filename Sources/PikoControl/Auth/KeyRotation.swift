@@ -46,7 +46,7 @@ extension ServerNode {
         let share = max(Self.maxNotices / loops.count, 1)
         loops.post { server in
             let old = server.tunnels.values.filter { tunnel in
-                tunnel.isSettled && tunnel.agent.acceptsKeyNotes
+                tunnel.isSettled && tunnel.agent.supports.contains(.keyNotices)
                     && ids.dropFirst().contains(tunnel.agent.bearer?.signer ?? "")
                     && server.node.tenants.vouchingKeyID(ofToken: tunnel.agent.bearer?.tokenID ?? "") != ids[0]
             }

@@ -45,11 +45,7 @@ package struct AgentHandshake: Sendable {
     /// The agent refuses to share its endpoint.
     var isExclusive = false
     var isStandby = false
-    /// Whether the agent understands notifications that are sent in yamux GoAway frames.
-    var acceptsNotes = false
-    /// Whether the agent understands notifications about missing certificates.
-    var acceptsCertificateNotes = false
-    var acceptsKeyNotes = false
+    var supports: PeerSupport = []
     /// Distinguishes a device from other machines that run a copy of its disk.
     package var machineID: String?
     /// Whether the agent has sent a machine id. Older agents send none, and `machineID` is then their process id.
@@ -72,17 +68,17 @@ package struct AgentHandshake: Sendable {
         self.grant = grant
         hasSentCredentials =
             fields.value(named: "authorization") != nil || fields.value(named: "x-piko-authorization") != nil
-        if let name = fields.value(named: "user-agent"), name.starts(with: "piko/".utf8) {
-            version = String(decoding: name.dropFirst(5).prefix(32), as: UTF8.self)
+        supports = request.supports
+        if let name = fields.value(named: "user-agent"), name.starts(with: "piko".utf8) {
+            supports.insert(.handover)
+            let number = name.starts(with: "piko/".utf8) ? name.dropFirst(5).prefix(32) : name.prefix(0)
+            version = String(decoding: number, as: UTF8.self)
         }
         process = request.process.flatMap { UInt64($0, radix: 16) }
         if grant?.identity == nil { tenant = grant?.bearer.tenant ?? request.tenant }
         isUDP = request.service == .udp
         isExclusive = request.isExclusive
         isStandby = request.isStandby
-        acceptsNotes = request.takesNotes
-        acceptsCertificateNotes = request.takesCertificateNotes
-        acceptsKeyNotes = request.takesKeyNotes
         sendsMachineID = request.machineID != nil
         machineID = request.machineID ?? request.process
         device = bearer?.isDevice == true ? bearer?.subject : nil

@@ -58,7 +58,7 @@ final class ServerTunnel: TunnelSessionHandler {
     private let faults: SessionFaults
     /// Whether the agent can be told to move and reconnects after a graceful close. Piko 0.9 agents cannot: they exit
     /// after a graceful close, so they are sent an error instead.
-    let speaksGoAway: Bool
+    var speaksGoAway: Bool { agent.supports.contains(.handover) }
     var service = AnnouncedService()
     /// The public name of the agent's listener, if the agent supports resumable connections. Each stream then begins
     /// with a StreamPreamble.
@@ -118,16 +118,14 @@ final class ServerTunnel: TunnelSessionHandler {
     /// - Parameters:
     ///   - id: a slot taken in the registry; released when the tunnel has closed.
     init(
-        id: TunnelID, endpoint: String, registry: TunnelRegistry, log: Log, faults: SessionFaults, speaksGoAway: Bool,
-        expiry: WallTime = .distantFuture,
-        onClosed: @escaping (ServerTunnel, EngineError?) -> Void
+        id: TunnelID, endpoint: String, registry: TunnelRegistry, log: Log, faults: SessionFaults,
+        expiry: WallTime = .distantFuture, onClosed: @escaping (ServerTunnel, EngineError?) -> Void
     ) {
         self.id = id
         self.endpoint = endpoint
         self.registry = registry
         self.log = log
         self.faults = faults
-        self.speaksGoAway = speaksGoAway
         self.expiry = expiry
         self.onClosed = onClosed
     }
@@ -246,7 +244,7 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Tells the agent if clients cannot use HTTPS for its endpoint any more. It knows the other reasons since it
     /// connected.
     func noteCertificate(_ missing: MissingCertificateReason?) {
-        guard agent.acceptsCertificateNotes else { return }
+        guard agent.supports.contains(.certificateNotices) else { return }
         switch missing {
         case .refused?: session?.note(code: GoAwayCode.noCertificate.rawValue)
         case .limit?: session?.note(code: GoAwayCode.certificateLimit.rawValue)

@@ -69,7 +69,7 @@ final class TunnelIndex: Sendable {
         let sameKind = before.filter { $0.agent.isUDP == tunnel.agent.isUDP }
         let process = sameKind.first?.agent.process
         let wasAlone = process != tunnel.agent.process && sameKind.allSatisfy { $0.agent.process == process }
-        return (former, wasAlone ? sameKind.last { $0.agent.acceptsNotes }?.id : nil)
+        return (former, wasAlone ? sameKind.last { $0.agent.supports.contains(.sharingNotices) }?.id : nil)
     }
 
     /// Adds a connection that an agent's listeners share.

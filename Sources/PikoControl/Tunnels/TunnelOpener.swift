@@ -17,6 +17,7 @@ struct TunnelOpener {
     let tenant: String?
     /// The shared connection that carries the tunnel; nil if the tunnel has its own connection.
     let shared: SharedConnection?
+    private var isOurAgent: Bool { agent.supports.contains(.handover) }
 
     /// Starts a session in which the agent opens tunnels.
     func openSharedConnection(on connection: Connection) {
@@ -46,12 +47,11 @@ struct TunnelOpener {
 
     /// Returns whether the tunnel has started.
     func startTunnel(for endpoint: String, on connection: Connection) -> Bool {
-        let isOurAgent = head.fields.value(named: "user-agent").map { $0.starts(with: "piko".utf8) } ?? false
         let listener = ClusterListenerID.parse(request.listener, endpoint: endpoint)
         let lanes = TunnelLaneQuota(offered: request.lanes, tunnel: tunnelID, nodeLanes: server.node.lanes)
         let resumes = isOurAgent && request.resumption != nil ? listener?.publicName : nil
 
-        var response = makeResponse(for: endpoint, isOurAgent: isOurAgent)
+        var response = makeResponse(for: endpoint)
         response.sendsPreambles = resumes != nil
         response.laneSecret = lanes?.secret.fieldValue
         let resumePermit = isOurAgent && shared == nil ? TunnelResumptionValidator(request, for: tunnelID) : nil
@@ -67,7 +67,7 @@ struct TunnelOpener {
         // A Piko 0.9 agent exits after a graceful close and reconnects after a reset.
         if !isOurAgent { connection.resetWhenClosed() }
 
-        let tunnel = makeTunnel(for: endpoint, isOurAgent: isOurAgent)
+        let tunnel = makeTunnel(for: endpoint)
         tunnel.resumes = resumes
         tunnel.agent = agent
         tunnel.lanes = lanes
@@ -76,7 +76,7 @@ struct TunnelOpener {
         tunnel.permit = TunnelPermit(tenant: tenant, allowed: request.allowedClients)
         if isOurAgent { applyHandshakeOptions(to: tunnel, listener: listener) }
 
-        let settings = makeSettings(maxLanes: lanes?.maxLanes ?? 0, isOurAgent: isOurAgent)
+        let settings = makeSettings(maxLanes: lanes?.maxLanes ?? 0)
         var carrier = connection
         do throws(EngineError) {
             if shared == nil { carrier = try connection.upgradeToWebSocket(client: false, halfClose: false) }
@@ -106,7 +106,7 @@ struct TunnelOpener {
         }
     }
 
-    private func makeResponse(for endpoint: String, isOurAgent: Bool) -> HandshakeResponse {
+    private func makeResponse(for endpoint: String) -> HandshakeResponse {
         var response = server.node.handshakeResponse(for: agent, at: endpoint)
         response.confirmTunnelOptions(of: request, isOurAgent: isOurAgent, rules: server.access.permissions.access)
         response.exposure = server.access.permissions.exposure.exposureReason(
@@ -114,18 +114,17 @@ struct TunnelOpener {
         return response
     }
 
-    private func makeTunnel(for endpoint: String, isOurAgent: Bool) -> ServerTunnel {
+    private func makeTunnel(for endpoint: String) -> ServerTunnel {
         ServerTunnel(
             id: tunnelID, endpoint: endpoint, registry: server.node.registry, log: server.upstreamLog,
-            faults: server.node.refusals.agentFaults, speaksGoAway: isOurAgent,
-            expiry: agent.grant?.disconnect ?? .distantFuture
+            faults: server.node.refusals.agentFaults, expiry: agent.grant?.disconnect ?? .distantFuture
         ) { [server, tunnelID] in
             server.node.agents.remove(tunnelID, of: ClusterListenerID(endpoint: endpoint))
             server.didClose($0, $1)
         }
     }
 
-    private func makeSettings(maxLanes: UInt8, isOurAgent: Bool) -> TunnelSettings {
+    private func makeSettings(maxLanes: UInt8) -> TunnelSettings {
         var settings = server.node.tunnelSettings
         settings.maxLanes = maxLanes
         settings.peerServesLate = isOurAgent
@@ -150,7 +149,7 @@ struct TunnelOpener {
             tunnel.standbyHold = StandbyHold(
                 of: tunnelID, at: tunnel.endpoint, isReturning: hasLostTunnel, node: server.node, on: server.loop)
         }
-        if request.renewsToken, agent.grant != nil {
+        if agent.supports.contains(.renewal), agent.grant != nil {
             tunnel.onRenewal = { [unowned server] in server.acceptAgent($0, renewing: $1) }
         }
     }

@@ -26,13 +26,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var uptime: TimeAmount?
     /// The address that the agent's socket is connected to. If it is not the node's, a proxy is in between.
     public var dialled: String?
-    /// Whether the agent understands `GoAwayCode.shared`, and the codes about certificates.
-    public var takesNotes = false
-    public var takesCertificateNotes = false
-    /// Whether the agent understands `GoAwayCode.oldKey`.
-    public var takesKeyNotes = false
-    /// After `GoAwayCode.tokenExpires`, the agent presents a renewed token in the tunnel.
-    public var renewsToken = false
+    /// The notices that the agent accepts.
+    public var supports: PeerSupport = []
     /// Distinguishes the machine of a device from others with a copy of its disk.
     public var machineID: String?
     /// The agent refuses to share its endpoint.
@@ -96,10 +91,10 @@ public struct HandshakeRequest: Equatable, Sendable {
         lock = fields.printableText(.lock).flatMap { AgentLivenessLock($0) }
         uptime = fields.text(.uptime, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         dialled = fields.text(.dialled, limit: 128)
-        takesNotes = fields.text(.notes) == "1"
-        takesCertificateNotes = fields.text(.certificateNotes) == "1"
-        takesKeyNotes = fields.has(.keyNotes)
-        renewsToken = fields.has(.renewal)
+        if fields.text(.notes) == "1" { supports.insert(.sharingNotices) }
+        if fields.text(.certificateNotes) == "1" { supports.insert(.certificateNotices) }
+        if fields.has(.keyNotes) { supports.insert(.keyNotices) }
+        if fields.has(.renewal) { supports.insert(.renewal) }
         machineID = fields.text(.machineID)
         isExclusive = fields.text(.exclusive) == "1"
         isStandby = fields.text(.standby) == "1"
@@ -146,10 +141,10 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.lock, value: lock)
         writer.add(.uptime, value: uptime?.milliseconds)
         writer.add(.dialled, value: dialled)
-        writer.add(.notes, if: takesNotes)
-        writer.add(.certificateNotes, if: takesCertificateNotes)
-        writer.add(.keyNotes, if: takesKeyNotes)
-        writer.add(.renewal, if: renewsToken)
+        writer.add(.notes, if: supports.contains(.sharingNotices))
+        writer.add(.certificateNotes, if: supports.contains(.certificateNotices))
+        writer.add(.keyNotes, if: supports.contains(.keyNotices))
+        writer.add(.renewal, if: supports.contains(.renewal))
         writer.add(.machineID, value: machineID)
         writer.add(.exclusive, if: isExclusive)
         writer.add(.standby, if: isStandby)

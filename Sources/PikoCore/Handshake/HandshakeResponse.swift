@@ -23,9 +23,7 @@ public enum ForwardStreamRouting: String, Sendable {
 }
 
 public struct HandshakeResponse: Equatable, Sendable {
-    /// The version of health reports that this node understands. Version 1 has `ServiceHealth`. Version 2 adds
-    /// `ServiceOutageReport`. Version 3 adds all reasons of `ServiceHealth`, and reports a stop separately. Version 4
-    /// adds `withdrawn` and `AgentError`, and ignores unknown codes.
+    /// The level of reports that this node understands; see `PeerSupport`.
     public static let currentHealthVersion = 4
     private static let maxNodeIDLength = 256
     private static let maxNodes = 100_000
@@ -189,10 +187,12 @@ public struct HandshakeResponse: Equatable, Sendable {
         confirmsStandby = request.isStandby
     }
 
-    public var takesHealth: Bool { healthVersion != nil }
-    public var takesOutages: Bool { healthVersion ?? 0 >= 2 }
-    public var takesReasons: Bool { healthVersion ?? 0 >= 3 }
-    public var takesAnyNote: Bool { healthVersion ?? 0 >= 4 }
+    public var supports: PeerSupport {
+        let levels: [PeerSupport] = [.health, .outages, .reasons, .anyNotice]
+        let reports = healthVersion.map { levels[min(max($0, 1), levels.count) - 1] } ?? []
+        return [reports, sendsPreambles ? .preambles : [], hasChannels ? .channels : [], namesCallers ? .callers : []]
+    }
+
     public var checksAllow: Bool { allow != nil }
     /// The groups of the agent's list that no rule of the server names.
     public var unknownGroups: [String] { allow.map(AllowedClients.unknownGroups) ?? [] }

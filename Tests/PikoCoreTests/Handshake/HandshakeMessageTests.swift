@@ -31,7 +31,7 @@ import Testing
     func fullRequest() {
         var sent = HandshakeRequest()
         (sent.tenant, sent.listener, sent.process, sent.machineID) = ("acme", "1f", "2e", "m1")
-        (sent.takesNotes, sent.takesCertificateNotes, sent.isExclusive, sent.isUnchecked) = (true, true, true, true)
+        (sent.supports, sent.isExclusive, sent.isUnchecked) = ([.sharingNotices, .certificateNotices], true, true)
         (sent.stickyService, sent.allow, sent.visited, sent.connected) = ("s1", "a%40b", ["n1", "n2"], ["n3"])
         (sent.serviceName, sent.lostTimeout, sent.resumption, sent.proxyProtocol) = (
             "udp", .minutes(1), .returnsSoon, .v2
@@ -72,7 +72,7 @@ import Testing
         #expect(request(lines("resume: 9")).resumption == .supported)
         #expect(request(lines("lanes: -1", "lost-timeout: soon", "proxy-protocol: v9")) == HandshakeRequest())
         let older = response(lines("health: 1", "protocol: network"))
-        #expect(older.takesHealth && !older.takesOutages && !older.takesReasons && !older.confirmsNetwork)
+        #expect(older.supports == .health && !older.confirmsNetwork)
         #expect(response(lines("shared: a b")).otherAgent == nil)
     }
 
