@@ -133,7 +133,7 @@ final class ListenerBridge: UpstreamTunnelsHandler, Sendable {
 
     // MARK: From the loop
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) {
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader?) {
         let hasRoom = state.withLock { !$0.isStopping && $0.pending.count < Self.maxPending }
         guard hasRoom else { return }
         stream.holdAcceptance()

@@ -323,12 +323,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// Aborts the tunnels that have not closed yet.
     func cut() { tunnels?.abort() }
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) {
-        owner.recordUse()
-        service.serve(stream, header: nil)
-    }
-
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader) {
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader?) {
         owner.recordUse()
         service.serve(stream, header: header)
     }

@@ -45,7 +45,7 @@ final class ResumableArrivals {
     private var drainTimer: Timer?
     private let onNew: (Connection, StreamAuditHeader?) -> Void
 
-    /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:) does.
+    /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:header:) does.
     init(on loop: EventLoop, timeout: TimeAmount, limit: Int, onNew: @escaping (Connection, StreamAuditHeader?) -> Void)
     {
         self.loop = loop

@@ -197,10 +197,9 @@ public struct UpstreamTrouble: Sendable {
 
 /// Receives the events of a listener's tunnels. All calls are made on their loop.
 public protocol UpstreamTunnelsHandler: AnyObject {
-    /// A client's connection arrived. Set its handler inside the call to accept it.
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection)
-    /// The same with `wantsCallers`, if the node supports it. For HTTP the header is empty: the request has the caller.
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader)
+    /// A client's connection arrived. Set its handler inside the call to accept it. There is a header with
+    /// `wantsCallers`, if the node supports it. For HTTP it is empty: the request has the caller.
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader?)
     /// A client of a network listener has arrived. Answer it now or later.
     func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest)
     /// The node has opened a channel for UDP clients.
@@ -243,7 +242,6 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 
 extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest) { request.refuse(.declined) }
-    public func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode) {}
     public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
     public func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) {}

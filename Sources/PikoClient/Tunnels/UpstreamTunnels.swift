@@ -103,7 +103,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private var startedAt: Deadline = .distantPast
     private lazy var resumables = {
         let arrivals = ResumableArrivals(on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit) {
-            [unowned self] in deliver($0, $1)
+            [unowned self] in handler.tunnels(self, didAccept: $0, header: $1)
         }
         arrivals.onLimit = { [unowned self] in handler.tunnelsDidReachResumeLimit(self) }
         if settings.service == .network {
@@ -477,13 +477,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         } else if hasHeader || hasPreamble {
             resumables.take(stream, hasHeader: hasHeader, hasPreamble: hasPreamble)
         } else {
-            deliver(stream, namesCallers ? StreamAuditHeader() : nil)
+            handler.tunnels(self, didAccept: stream, header: namesCallers ? StreamAuditHeader() : nil)
         }
-    }
-
-    private func deliver(_ stream: Connection, _ header: StreamAuditHeader?) {
-        guard let header else { return handler.tunnels(self, didAccept: stream) }
-        handler.tunnels(self, didAccept: stream, header: header)
     }
 
     public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {

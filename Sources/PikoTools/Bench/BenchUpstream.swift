@@ -34,7 +34,7 @@ final class BenchUpstream: UpstreamTunnelsHandler {
 
     func stop() { tunnels?.stop() }
 
-    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection) {
+    func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader?) {
         owner.openStreams += 1
         stream.handler = EchoStream { [unowned owner] in owner.openStreams -= 1 }
         stream.startReading()
