@@ -22,8 +22,8 @@ public enum ProcessLifetimeLock {
         return nil
     }()
 
-    /// Returns true only if the process that held `lock` has certainly exited.
-    public static func isFree(_ lock: AgentLivenessLock) -> Bool {
-        own?.canProbeLock(lock) == true && cuv_life_lock_is_free(lock.number)
+    /// Returns true only if the other process of this machine that held this lock has certainly exited.
+    public static func isFree(number: UInt32) -> Bool {
+        own != nil && own?.number != number && cuv_life_lock_is_free(number)
     }
 }

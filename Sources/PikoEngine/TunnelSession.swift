@@ -10,8 +10,8 @@ public protocol TunnelSessionHandler: AnyObject {
     /// The peer opened a stream. Set its handler inside the call to accept it; otherwise the stream is refused. Reading
     /// is off.
     func session(_ session: TunnelSession, didAccept stream: Connection)
-    /// The peer accepts no new streams; open streams continue.
-    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32)
+    /// The peer has sent a go away frame. Only tunnels use it for more than to refuse new streams.
+    func session(_ session: TunnelSession, didReceive notice: TunnelNotice)
     /// After `goAway`: the peer has read it and all streams that it opened have ended. No new streams will arrive.
     func sessionIsServed(_ session: TunnelSession)
     /// The peer violated the protocol in a harmless way, or exceeded the maximum number of streams. The session
@@ -33,7 +33,7 @@ public protocol TunnelSessionHandler: AnyObject {
 
 extension TunnelSessionHandler {
     public func session(_ session: TunnelSession, didAccept stream: Connection) {}
-    public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {}
+    public func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {}
     public func sessionIsServed(_ session: TunnelSession) {}
     public func sessionDidMeetFault(_ session: TunnelSession) {}
     public func session(_ session: TunnelSession, isSilent: Bool) {}
@@ -132,13 +132,13 @@ public final class TunnelSession {
 
     /// Asks the peer to open no new streams. Streams that the peer opens before it reads this are still accepted.
     /// `sessionIsServed` follows when the last one has ended. Further calls have no effect.
-    public func goAway(code: UInt32 = 0) {
-        if let raw { cuv_yamux_go_away(raw, code) }
+    public func goAway(_ reason: TunnelNotice = .goingAway) {
+        if let raw { cuv_yamux_go_away(raw, reason.code) }
     }
 
-    /// Tells the peer something with a go away frame that changes nothing. The peer must know the code.
-    public func note(code: UInt32) {
-        if let raw { cuv_yamux_note(raw, code) }
+    /// Sends a notice that does not end the tunnel, or what a peer that does not support it gets instead.
+    public func send(_ notice: TunnelNotice, to peer: PeerSupport) {
+        if let raw, let notice = notice.adapted(to: peer) { cuv_yamux_note(raw, notice.code) }
     }
 
     /// Closes the session cleanly; open streams are aborted.
@@ -226,7 +226,7 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_yamux_events> = pe
         on_stream: { context, _, stream in session(context).didAccept(stream!) },
         on_go_away: { context, _, code in
             let session = session(context)
-            session.handler?.sessionIsGoingAway(session, code: code)
+            session.handler?.session(session, didReceive: TunnelNotice(code: code))
         },
         on_served: { context, _ in
             let session = session(context)

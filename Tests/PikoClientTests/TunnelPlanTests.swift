@@ -436,11 +436,11 @@ import Testing
         let node = AnsweringNode(id: "a", nodes: 3)
         _ = plan.handle(.connected(1, node), now: 0, random: 0)
         for _ in 0..<TunnelPlan.reportedRotations {
-            #expect(plan.reach == .sufficient)
+            #expect(plan.reach == .enoughNodes)
             _ = plan.handle(.alreadyConnected(node), now: 0, random: 0)
         }
         #expect(plan.reach == .oneNodeOnly)
         _ = plan.handle(.connected(2, AnsweringNode(id: "b", nodes: 3)), now: 0, random: 0)
-        #expect(plan.reach == .sufficient)
+        #expect(plan.reach == .enoughNodes)
     }
 }

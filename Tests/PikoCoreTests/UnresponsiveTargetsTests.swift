@@ -39,7 +39,7 @@ import Testing
             let target = isDatabase ? database : NetworkTarget(host: "10.0.0.1", port: port)!
             let reports = table.dialDidStall(target, isListed: isDatabase, now: start)
             for report in reports + table.didTimeOut(target, now: start) {
-                #expect(TargetHealth(code: report.code) == report)
+                #expect(TunnelNotice(code: TunnelNotice.target(report).code) == .target(report))
                 if report.state == .responds { reported.remove(report.target) } else { reported.insert(report.target) }
             }
         }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // WebSockets and sessions over a real TCP connection on loopback. Scripts run on the loops' threads.
 
+import PikoCore
 import PikoEngine
 import TestSupport
 import Testing
@@ -30,7 +31,7 @@ import Testing
         }
 
         func session(_ session: TunnelSession, didAccept stream: Connection) { onStream(stream) }
-        func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) { onGoAway(session) }
+        func session(_ session: TunnelSession, didReceive notice: TunnelNotice) { onGoAway(session) }
         func sessionDidClose(_ session: TunnelSession, error: EngineError?) { done.fire() }
 
         /// Makes both ends; `body` gets the server's session.

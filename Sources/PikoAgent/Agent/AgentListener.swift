@@ -414,17 +414,21 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
     }
 
-    func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) { owner.onDial(.outdated(endpoint: configuration.endpointID)) }
+    func tunnels(_ tunnels: UpstreamTunnels, didReceiveNotice notice: TunnelNotice) {
+        switch notice {
+        case .shared: tellOfSharing(with: nil)
+        case .noCertificate: tellOfCertificate(.refused)
+        case .certificateLimit: tellOfCertificate(.limit)
+        case .oldKey: owner.onDial(.outdated(endpoint: configuration.endpointID))
+        default: break
+        }
+    }
 
     /// A service with its own certificate speaks TLS also on a port that does not.
     private func publicURL(at node: AnsweringNode) -> String? {
         guard let url = node.publicURL?[configuration.endpointID] else { return nil }
         if node.missingCertificate != nil, configuration.protocol == .http { return nil }
         return configuration.protocol == .tls && url.hasPrefix("http:") ? "https\(url.dropFirst(4))" : url
-    }
-
-    func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificateReason) {
-        tellOfCertificate(reason)
     }
 
     private func tellOfCertificate(_ missing: MissingCertificateReason) {
@@ -448,8 +452,6 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
     }
-
-    func tunnelsAreShared(_ tunnels: UpstreamTunnels) { tellOfSharing(with: nil) }
 
     /// - Parameter other: the address of the other agent, if known.
     private func tellOfSharing(with other: String?) {

@@ -79,7 +79,7 @@ final class SharedEndpointConnection: TunnelSessionHandler {
         timer?.arm(Self.checkInterval)
     }
 
-    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
+    func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
         owner.run { owner.machine.connectionEnded(id, now: now) }
     }
 

@@ -32,7 +32,7 @@ public final class SharedConnections {
             session?.close()
         }
 
-        func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) { isGoingAway = true }
+        func session(_ session: TunnelSession, didReceive notice: TunnelNotice) { isGoingAway = true }
 
         func session(_ session: TunnelSession, isSilent: Bool) {
             self.isSilent = isSilent

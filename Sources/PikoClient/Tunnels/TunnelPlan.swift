@@ -160,8 +160,8 @@ struct TunnelPlan: Sendable {
     func isServing(_ number: UInt32) -> Bool { tunnels.contains { $0.number == number && $0.state == .serving } }
 
     /// Whether the listener depends on one node, although it wants more and the cluster has more.
-    var reach: SecondNodeStatus {
-        rotated >= Self.reportedRotations && servingCount == 1 && goal > 1 ? .oneNodeOnly : .sufficient
+    var reach: TunnelNotice {
+        rotated >= Self.reportedRotations && servingCount == 1 && goal > 1 ? .oneNodeOnly : .enoughNodes
     }
 
     private func count(_ state: State) -> Int { tunnels.reduce(0) { $0 + ($1.state == state ? 1 : 0) } }

@@ -206,14 +206,10 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode)
     /// A tunnel has opened. The `id` is nil for an original node, which does not report its name.
     func tunnels(_ tunnels: UpstreamTunnels, didConnectTo node: AnsweringNode)
-    /// Another agent has begun to serve the endpoint.
-    func tunnelsAreShared(_ tunnels: UpstreamTunnels)
-    /// The server has a new signing key, and the token is still the old one.
-    func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels)
+    /// A notice that concerns the owner. `oldKey` comes once for each tunnel, if the token is still the old one.
+    func tunnels(_ tunnels: UpstreamTunnels, didReceiveNotice notice: TunnelNotice)
     /// A node has not accepted a renewed token. Unless it does so later, its tunnel ends with the old one.
     func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure)
-    /// From now on, clients cannot use HTTPS for the endpoint.
-    func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificateReason)
     /// A tunnel was lost or could not be opened.
     func tunnels(_ tunnels: UpstreamTunnels, didMeet trouble: UpstreamTrouble)
     /// The server violated the protocol of a tunnel in a harmless way, or exceeded the maximum number of streams. For
@@ -243,10 +239,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
 extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest) { request.refuse(.declined) }
     public func tunnels(_ tunnels: UpstreamTunnels, didAcceptChannel stream: Connection, from node: TunnelNode) {}
-    public func tunnelsAreShared(_ tunnels: UpstreamTunnels) {}
-    public func tunnelsNeedNewToken(_ tunnels: UpstreamTunnels) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, didReceiveNotice notice: TunnelNotice) {}
     public func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure) {}
-    public func tunnels(_ tunnels: UpstreamTunnels, lackCertificate reason: MissingCertificateReason) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?) {}

@@ -29,6 +29,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
 
         func supports(_ features: PeerSupport) -> Bool { node.supports.contains(features) }
+        func send(_ notice: TunnelNotice) { session.send(notice, to: node.supports) }
     }
 
     private enum Stage { case running, stopping, ended }
@@ -147,22 +148,17 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func announceStop(resumingFor time: TimeAmount) -> Bool {
         isStopAnnounced = true
         resumables.drain(for: time)
-        guard tunnels.allSatisfy({ stopReport(for: $0) != nil }) else { return false }
+        guard tunnels.allSatisfy(acceptsStop) else { return false }
         if stage == .running { tunnels.forEach(tellHealth) }
         return true
     }
 
     /// Reports that the endpoint is given up on purpose, so that it is not listed as offline. Call `goAway` next.
-    public func announceWithdrawal() {
-        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: ServiceHealth.withdrawn.code) }
-    }
+    public func announceWithdrawal() { send(.health(.withdrawn)) }
 
-    /// The report that makes a tunnel's node prefer a replacement; nil: there is none. A node that does not know
-    /// `stopping` avoids an unhealthy service, but refuses the replacement of an exclusive agent.
-    private func stopReport(for tunnel: Tunnel) -> ServiceHealth? {
-        if tunnel.supports(.outages) { return .stopping }
-        return tunnel.supports(.health) && !settings.isExclusive ? .fails(503) : nil
-    }
+    /// Whether the tunnel's node can prefer a replacement. A node that does not know `stopping` avoids an unhealthy
+    /// service, but refuses the replacement of an exclusive agent.
+    private func acceptsStop(_ tunnel: Tunnel) -> Bool { tunnel.supports(settings.isExclusive ? .outages : .health) }
 
     /// Drains all tunnels: asks the servers to open no new streams. Open streams continue; each tunnel closes after its
     /// last stream.
@@ -221,7 +217,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let wasConnected = plan.servingCount > 0
         defer { if wasConnected != (plan.servingCount > 0) { handler.tunnelsDidChange(self) } }
         let reach = plan.reach
-        defer { if reach != plan.reach { reportReach() } }
+        defer { if reach != plan.reach { send(plan.reach) } }
         for directive in plan.handle(event, now: loop.now, random: .random(in: 0...1)) {
             switch directive {
             case .dial: dialInTurn()
@@ -349,8 +345,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             let tunnel = Tunnel(number: lastNumber, session: session, node: TunnelNode(node), tokenHash: tokenHash)
             tunnels.append(tunnel)
             if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tellHealth(tunnel) }
-            if isServiceDown, tunnel.supports(.anyNotice) { session.note(code: ServiceOutageReport.began(secondsAgo: .max).code) }
-            for report in targets.values where tunnel.supports(.anyNotice) { session.note(code: report.code) }
+            if isServiceDown, tunnel.supports(.anyNotice) { tunnel.send(.outage(.began(secondsAgo: .max))) }
+            for report in targets.values { tunnel.send(.target(report)) }
         } catch {
             socket.abort()
             return didFail(.transport(error), node)
@@ -369,37 +365,33 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if let tunnel = tunnels.last, let connection = shared?.indirectConnection(of: tunnel.session) {
             replaceTunnels(on: connection, isIndirect: true)
         }
-        if isStopAnnounced, tunnels.contains(where: { stopReport(for: $0) == nil }) { goAway() }
+        if isStopAnnounced, !tunnels.allSatisfy(acceptsStop) { goAway() }
     }
 
     /// Lets the nodes queue requests while the service restarts.
     public func report(_ outage: ServiceOutageReport) {
         isServiceDown = outage != .ended
-        for tunnel in tunnels where tunnel.supports(.outages) { tunnel.session.note(code: outage.code) }
+        send(.outage(outage))
     }
 
     /// Makes the nodes prefer other agents for a target, or ends that.
     public func report(_ health: TargetHealth) {
         targets[health.target] = health.state == .responds ? nil : health
-        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: health.code) }
+        send(.target(health))
     }
 
     /// Passes an error on to the list of problems.
     public func report(_ error: AgentError) {
         let receivers = tunnels.filter { $0.supports(.anyNotice) }
-        for tunnel in receivers.suffix(error.isSessionError ? 1 : .max) { tunnel.session.note(code: error.code) }
+        for tunnel in receivers.suffix(error.isSessionError ? 1 : .max) { tunnel.send(.error(error)) }
     }
 
-    private func reportReach() {
-        for tunnel in tunnels where tunnel.supports(.anyNotice) { tunnel.session.note(code: plan.reach.rawValue) }
-    }
+    private func send(_ notice: TunnelNotice) { for tunnel in tunnels { tunnel.send(notice) } }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        guard tunnel.supports(.health) else { return }
-        let stop = isStopAnnounced ? stopReport(for: tunnel) : nil
-        let health = reportedHealth
-        let reports: [ServiceHealth?] = tunnel.supports(.reasons) ? [health, stop] : [stop ?? health.forOlderNodes]
-        for case let report? in reports { tunnel.session.note(code: report.code) }
+        let isStopping = isStopAnnounced && acceptsStop(tunnel)
+        if !isStopping || tunnel.supports(.reasons) { tunnel.send(.health(reportedHealth)) }
+        if isStopping { tunnel.send(.health(.stopping)) }
     }
 
     private func didFail(_ failure: DialFailure, _ node: AnsweringNode) {
@@ -481,22 +473,16 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         }
     }
 
-    public func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
-        if let lock = ProcessLifetimeLock.own?.decodeLock(forNoteCode: code) {
-            if ProcessLifetimeLock.isFree(lock) { session.note(code: code) }
-            return
-        }
-
+    public func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
         guard let tunnel = tunnel(of: session) else { return }
-        switch GoAwayCode(rawValue: code) {
-        case .shared?: return handler.tunnelsAreShared(self)
-        case .noCertificate?: return handler.tunnels(self, lackCertificate: .refused)
-        case .certificateLimit?: return handler.tunnels(self, lackCertificate: .limit)
-        case .oldKey?: return renewToken(of: tunnel)
-        case .tokenExpires?: return presentToken(in: tunnel)
-        case .nodeLeaves?, .tooManyHere?, nil: break
+        switch notice {
+        case .lock(let number) where ProcessLifetimeLock.own != nil:
+            if ProcessLifetimeLock.isFree(number: number) { tunnel.send(notice) }
+        case .shared, .noCertificate, .certificateLimit: handler.tunnels(self, didReceiveNotice: notice)
+        case .oldKey: renewToken(of: tunnel)
+        case .tokenExpires: presentToken(in: tunnel)
+        default: take(.toldToGo(tunnel.number, nodeLeaves: notice != .tooManyHere))
         }
-        take(.toldToGo(tunnel.number, nodeLeaves: code != GoAwayCode.tooManyHere.rawValue))
     }
 
     /// The node repeats its notice, so nothing here has to watch the token.
@@ -508,7 +494,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         guard request.tokenHash == tunnel.token.accepted else {
             return perform(tunnel.life.tokenWasReplaced(), on: tunnel)
         }
-        if !exchange(&tunnel.token.isNewOneRequested, with: true) { handler.tunnelsNeedNewToken(self) }
+        if !exchange(&tunnel.token.isNewOneRequested, with: true) { handler.tunnels(self, didReceiveNotice: .oldKey) }
     }
 
     /// Presents a renewed token in a stream of the tunnel, so that it needs no dial and no particular node.

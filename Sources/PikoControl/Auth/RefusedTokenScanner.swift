@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Finds the open tunnels whose agents could not reconnect with their tokens. Control loop only.
 
-import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -118,9 +117,7 @@ final class RefusedTokenScanner {
     private static func requestRenewal(ofTokens ids: Set<String>, on node: ServerNode) {
         node.loops.post { server in
             let tunnels = server.tunnels.values.filter { ids.contains($0.agent.bearer?.tokenID ?? "") }
-            for tunnel in tunnels where tunnel.onRenewal != nil {
-                tunnel.session?.note(code: GoAwayCode.tokenExpires.rawValue)
-            }
+            for tunnel in tunnels where tunnel.onRenewal != nil { tunnel.send(.tokenExpires) }
         }
     }
 }

@@ -132,7 +132,7 @@ final class NodeSession: TunnelSessionHandler {
 
     func sessionDidMeetFault(_ session: TunnelSession) { openSessions.faults.count(.frame) }
 
-    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
+    func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
         setBack(.notNow, "the peer is going away")
         retire()
     }

@@ -361,14 +361,23 @@ final class ServerLoop: EndingLoop {
         }
     }
 
-    private func report(_ reach: SecondNodeStatus, of tunnel: ServerTunnel) {
-        let key = "\(tunnel.id.session)"
+    private func receive(_ notice: TunnelNotice, from tunnel: ServerTunnel) {
+        switch notice {
+        case .outage(let report):
+            tunnel.condition.update(outage: report, queueTimeout: upstreams.queueTimeout, on: loop)
+        case .error(let error): outcomes.record(error, of: tunnel)
+        case .lock(let number):
+            let lock = AgentLivenessLock(scope: tunnel.agent.lock?.scope ?? "", number: number)
+            node.directory.withMissingAgentTracker {
+                $0.exitTracker.recordReleasedLivenessLock(lock, at: tunnel.endpoint, now: loop.now)
+            }
         // Without a load balancer in between, the agent's URL names this node on purpose.
-        guard reach == .oneNodeOnly, tunnel.agent.isBehindProxy else {
-            return node.reports.remove(.noSecondNode, key: key)
+        case .oneNodeOnly where tunnel.agent.isBehindProxy:
+            let agent = FleetAgent(tunnel.agent, endpoint: tunnel.endpoint).label
+            node.reports.add(.noSecondNode, subject: agent.text, detail: "", key: "\(tunnel.id.session)", for: .max)
+        case .oneNodeOnly, .enoughNodes: node.reports.remove(.noSecondNode, key: "\(tunnel.id.session)")
+        default: break
         }
-        let agent = FleetAgent(tunnel.agent, endpoint: tunnel.endpoint).label
-        node.reports.add(.noSecondNode, subject: agent.text, detail: "", key: key, for: .max)
     }
 
     /// The agent must neither block its replacement nor wait for clients that have closed.
@@ -394,16 +403,7 @@ final class ServerLoop: EndingLoop {
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }
-        tunnel.condition.onReach = { [unowned self, unowned tunnel] in report($0, of: tunnel) }
-        tunnel.condition.onFreeLock = { [unowned self, unowned tunnel] lock in
-            node.directory.withMissingAgentTracker {
-                $0.exitTracker.recordReleasedLivenessLock(lock, at: tunnel.endpoint, now: loop.now)
-            }
-        }
-        tunnel.condition.onError = { [unowned self, unowned tunnel] in outcomes.record($0, of: tunnel) }
-        tunnel.condition.onOutage = { [unowned self, unowned tunnel] in
-            tunnel.condition.update(outage: $0, queueTimeout: upstreams.queueTimeout, on: loop)
-        }
+        tunnel.onNotice = { [unowned self, unowned tunnel] in receive($0, from: tunnel) }
         node.storedAgents.clearPermanentlyGoneMark(ClusterListenerID(endpoint: tunnel.endpoint))
         tunnel.onSilence = { [unowned self, unowned tunnel] isSilent in
             if isSilent {
@@ -441,7 +441,7 @@ final class ServerLoop: EndingLoop {
         tenantTunnels.remove(tunnel.id.session, from: tunnel.agent.tenant)
         tunnel.usage?.tunnels -= 1
         node.problems.recordCloseIfBroken(of: tunnel)
-        report(.sufficient, of: tunnel)
+        receive(.enoughNodes, from: tunnel)
         upstreams.probeDidEnd(of: tunnel.id)
         // An agent of a node that leaves moves to another one.
         if tunnel.agent.bearer != nil, !isDraining || node.otherNodes.isEmpty {
@@ -470,7 +470,7 @@ final class ServerLoop: EndingLoop {
         memberSessions.goAway()
         forwardConnections.sendGoAwayToAll()
         for connection in sharedConnections.values { connection.goAway() }
-        for tunnel in tunnels.values { tunnel.askToMove(.nodeLeaves) }
+        for tunnel in tunnels.values { tunnel.askToMove(.goingAway) }
     }
 
     /// A session of packets has no end. Its next packet finds another node.

@@ -157,7 +157,7 @@ final class SharedForwardConnection: TunnelSessionHandler {
         if owner.otherLoopWithTunnel(for: origin.endpoint, filter: filter) != nil { session.goAway() }
     }
 
-    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) { origin.hasLeft = true }
+    func session(_ session: TunnelSession, didReceive notice: TunnelNotice) { origin.hasLeft = true }
 
     func sessionIsServed(_ session: TunnelSession) { session.close() }
 

@@ -2,7 +2,6 @@
 // An agent's tunnel on this node. Lives on one loop and is listed in the registry while it can be selected. Opens
 // streams for the proxy; does not interpret their data.
 
-import PikoClient
 import PikoCore
 import PikoDirectory
 import PikoEngine
@@ -45,11 +44,6 @@ final class ServerTunnel: TunnelSessionHandler {
         /// No longer selected; open streams continue.
         case retired
     }
-
-    /// GOAWAY code.
-    private static let internalError: UInt32 = 2
-    /// From this code on, a go away frame is only a note. A newer agent may send unknown ones.
-    private static let firstNote = ServiceHealth.healthy.code
 
     let id: TunnelID
     let endpoint: String
@@ -112,6 +106,7 @@ final class ServerTunnel: TunnelSessionHandler {
     private var denialTimer: Timer?
     /// Called with the result of a ping that requests may wait for: true if the agent is silent.
     var onSilence: (Bool) -> Void = { _ in }
+    var onNotice: (TunnelNotice) -> Void = { _ in }
     private let onClosed: (ServerTunnel, EngineError?) -> Void
     private(set) var session: TunnelSession?
 
@@ -153,7 +148,7 @@ final class ServerTunnel: TunnelSessionHandler {
                 log.peer(.info, "upstream token expired") { $0.add("endpoint_id", endpoint) }
                 self.end()
             } else {
-                session?.note(code: GoAwayCode.tokenExpires.rawValue)
+                send(.tokenExpires)
                 expire(at: end)
             }
         }
@@ -207,18 +202,20 @@ final class ServerTunnel: TunnelSessionHandler {
     var awaitsAnswer: Bool { session?.awaitsAnswer ?? false }
     var streamCount: Int { session?.streamCount ?? 0 }
 
+    func send(_ notice: TunnelNotice) { session?.send(notice, to: agent.supports) }
+
     /// Tells the agent to move to another node. The agent opens its next tunnel first; this one serves until the agent
     /// reports that it has moved. Further calls do nothing, as do calls for Piko 0.9 agents.
-    func askToMove(_ reason: GoAwayCode) {
+    func askToMove(_ reason: TunnelNotice) {
         guard speaksGoAway, stage == .serving else { return }
         stage = .told
         wasSentAway = true
-        session?.goAway(code: reason.rawValue)
+        session?.goAway(reason)
     }
 
     /// Tells the agent that another one serves the endpoint, too.
     func noteSharing(withStandby isStandby: Bool) {
-        if isStandby == agent.isStandby { session?.note(code: GoAwayCode.shared.rawValue) }
+        if isStandby == agent.isStandby { send(.shared) }
         // The answer shows that this agent has outlived the other one's start, which is then no replacement.
         if streamCount > 0 { session?.checkPeer() }
     }
@@ -233,23 +230,19 @@ final class ServerTunnel: TunnelSessionHandler {
     func ask(about lock: AgentLivenessLock) {
         guard !isSilent else { return }
         openQuestions += 1
-        session?.note(code: lock.noteCode)
+        send(.lock(lock.number))
     }
 
     func reportOldKey() {
         hasOldKey = true
-        session?.note(code: GoAwayCode.oldKey.rawValue)
+        send(.oldKey)
     }
 
     /// Tells the agent if clients cannot use HTTPS for its endpoint any more. It knows the other reasons since it
     /// connected.
     func noteCertificate(_ missing: MissingCertificateReason?) {
-        guard agent.supports.contains(.certificateNotices) else { return }
-        switch missing {
-        case .refused?: session?.note(code: GoAwayCode.noCertificate.rawValue)
-        case .limit?: session?.note(code: GoAwayCode.certificateLimit.rawValue)
-        case .randomName?, .name?, nil: break
-        }
+        if missing == .refused { send(.noCertificate) }
+        if missing == .limit { send(.certificateLimit) }
     }
 
     /// Removes the tunnel from selection; open streams continue.
@@ -265,7 +258,7 @@ final class ServerTunnel: TunnelSessionHandler {
         wasSentAway = true
         wasClosedByNode = true
         retire()
-        if !speaksGoAway { session?.goAway(code: Self.internalError) }
+        if !speaksGoAway { session?.goAway(.internalError) }
         session?.close()
     }
 
@@ -348,32 +341,29 @@ final class ServerTunnel: TunnelSessionHandler {
         return cause == .noLocalPort || cause == .noDescriptor ? cause : nil
     }
 
-    func sessionIsGoingAway(_ session: TunnelSession, code: UInt32) {
-        if code == ServiceHealth.stopping.code { isEndAnnounced = true }
-        if let health = ServiceHealth(code: code) {
+    func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
+        switch notice {
+        case .health(let health):
+            if health == .stopping { isEndAnnounced = true }
             condition.update(health: health)
-            return registry.set(id, dialsTimeOut: condition.health == .isSilent)
-        }
-        if let outage = ServiceOutageReport(code: code) { return condition.onOutage(outage) }
-        if let error = AgentError(code: code) {
-            if error.kind == .serviceDial { lastDialError = (EngineError(code: -Int32(error.number)), .now) }
-            return condition.onError(error)
-        }
-        if let report = TargetHealth(code: code) {
+            registry.set(id, dialsTimeOut: condition.health == .isSilent)
+        case .target(let report):
             condition.update(target: report)
-            return registry.set(id, unresponsiveTargets: condition.unresponsiveTargets)
-        }
-        if let reach = SecondNodeStatus(rawValue: code) { return condition.onReach(reach) }
-        if openQuestions > 0, let lock = agent.lock?.decodeLock(forNoteCode: code) {
+            registry.set(id, unresponsiveTargets: condition.unresponsiveTargets)
+        case .error(let error) where error.kind == .serviceDial:
+            lastDialError = (EngineError(code: -Int32(error.number)), .now)
+        case .lock:
+            guard openQuestions > 0 else { return }
             openQuestions -= 1
-            return condition.onFreeLock(lock)
+        default:
+            if notice.isReport { break }
+            retire()
+            log.peer(.debug, "upstream going away") {
+                $0.add("endpoint_id", endpoint)
+                $0.add("code", notice.code)
+            }
         }
-        guard code < Self.firstNote else { return }
-        retire()
-        log.peer(.debug, "upstream going away") {
-            $0.add("endpoint_id", endpoint)
-            $0.add("code", code)
-        }
+        onNotice(notice)
     }
 
     func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

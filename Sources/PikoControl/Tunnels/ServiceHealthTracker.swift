@@ -17,13 +17,6 @@ final class ServiceHealthTracker {
     /// The targets of recent sessions, because a report has only a digest.
     private var targetNames: [TargetDigest: NetworkTarget] = [:]
     private static let maxTargetNames: Int = 256
-    /// Called with what the agent reports about a restart.
-    var onOutage: (ServiceOutageReport) -> Void = { _ in }
-    var onError: (AgentError) -> Void = { _ in }
-    var onReach: (SecondNodeStatus) -> Void = { _ in }
-    /// Called when the agent reports that another agent's file lock is free, which proves that the other agent has
-    /// exited.
-    var onFreeLock: (AgentLivenessLock) -> Void = { _ in }
     /// Called when the health of the service or the state of its tunnel changes.
     var onChange: () -> Void = {}
 

@@ -2,7 +2,6 @@
 // A connection in which an agent opens the tunnels of several listeners. Each tunnel is a stream of it, and begins with
 // the same handshake as a tunnel with a connection of its own. Lives on one loop, with its tunnels.
 
-import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -43,7 +42,7 @@ final class SharedConnection: TunnelSessionHandler {
     }
 
     /// Tells the agent to open its next tunnels to other nodes. The open ones are told on their own.
-    func goAway() { session?.goAway(code: GoAwayCode.nodeLeaves.rawValue) }
+    func goAway() { session?.goAway() }
 
     /// Closes the connection if it carries no tunnel. Otherwise the agent closes it after the last one.
     func end() {

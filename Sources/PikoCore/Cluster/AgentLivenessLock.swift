@@ -5,7 +5,6 @@
 public struct AgentLivenessLock: Hashable, Sendable, CustomStringConvertible {
     /// The valid lock numbers. They fit into the code of a yamux go away frame.
     public static let numbers: Range<UInt32> = 0..<1 << 24
-    private static let notePrefix: UInt32 = 2 << 24
     private static let maxScopeLength = 64
 
     /// Identifies the agents that can test each other's locks. The agent sends a digest that identifies its machine,
@@ -32,15 +31,6 @@ public struct AgentLivenessLock: Hashable, Sendable, CustomStringConvertible {
 
     /// Whether the holder of this lock can test the other lock: it is another process in the same scope.
     public func canProbeLock(_ other: AgentLivenessLock) -> Bool { scope == other.scope && number != other.number }
-
-    /// The code of the yamux go away frame with which a node asks an agent whether this lock is free. If the lock is
-    /// free, the agent sends the same code back.
-    public var noteCode: UInt32 { Self.notePrefix | number }
-
-    /// Decodes a `noteCode` into the lock with that number in this scope. Returns nil for any other go away code.
-    public func decodeLock(forNoteCode code: UInt32) -> AgentLivenessLock? {
-        code >> 24 == Self.notePrefix >> 24 ? AgentLivenessLock(scope: scope, number: code ^ Self.notePrefix) : nil
-    }
 }
 
 /// A listener whose tunnel was lost while clients depended on it, and the lock of its process.

@@ -69,7 +69,9 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
             self = .offer(offer)
         } else if text.hasPrefix("owner-"), let owner = FairShareOwner(text: text.dropFirst(6)) {
             self = .owner(owner)
-        } else if text.hasPrefix("service-"), let health = UInt32(text.dropFirst(8)).flatMap(ServiceHealth.init) {
+        } else if text.hasPrefix("service-"),
+            case .health(let health)? = UInt32(text.dropFirst(8)).map(TunnelNotice.init)
+        {
             self = .service(health)
         } else if text.hasPrefix("withdrawn-"), let time = UInt64(text.dropFirst(10)) {
             self = .withdrawn(unixSeconds: time)
@@ -129,7 +131,7 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         case .route(let owner): "route-\(owner)"
         case .offer(let offer): "offer-\(offer.text)"
         case .owner(let owner): "owner-\(owner.text)"
-        case .service(let health): "service-\(health.code)"
+        case .service(let health): "service-\(TunnelNotice.health(health).code)"
         case .withdrawn(let time): "withdrawn-\(time)"
         case .process(let agent): "process-\(agent.text)"
         }

@@ -15,11 +15,10 @@ extension TargetDigest {
     }
 }
 
-/// An agent's report on one target. It is sent as the code of a go away frame that does not close the tunnel.
+/// An agent's report on one target. It is sent as a `TunnelNotice`.
 public struct TargetHealth: Equatable, Sendable {
-    /// The raw values are part of the protocol.
-    public enum State: UInt32, Sendable {
-        case responds = 3
+    public enum State: Sendable {
+        case responds
         /// Dials time out, and none has ever succeeded. A client may have mistyped the target, so it is no problem.
         case unknown
         /// Dials time out, although the target has responded before, or the allowlist names it.
@@ -28,16 +27,6 @@ public struct TargetHealth: Equatable, Sendable {
 
     public let target: TargetDigest
     public let state: State
-
-    public var code: UInt32 { state.rawValue << 24 | target.value }
-}
-
-extension TargetHealth {
-    /// Returns nil if the code is not that of such a report.
-    public init?(code: UInt32) {
-        guard let state = State(rawValue: code >> 24) else { return nil }
-        self.init(target: TargetDigest(value: code & TargetDigest.mask), state: state)
-    }
 }
 
 /// The targets of one listener whose dials time out.

@@ -2,7 +2,7 @@
 // The health of a service: active checks by its agent, which reports the result to the nodes, and passive checks by a
 // node. Plain values without clock or sockets.
 
-/// The health of a service. An agent sends it as the code of a go away frame that does not close the tunnel.
+/// The health of a service. An agent sends it as a `TunnelNotice`.
 public enum ServiceHealth: Hashable, Sendable {
     case healthy
     /// The service refuses connections.
@@ -26,59 +26,6 @@ public enum ServiceHealth: Hashable, Sendable {
     case notServing
     /// Its gRPC health service answers with this status.
     case failsGRPC(UInt8)
-
-    /// The states whose codes are consecutive from `firstReason`. The order is part of the protocol.
-    private static let reasons: [Self] = [
-        .unchecked, .unresolved, .noRoute, .untrusted, .failsTLS, .speaksTLS, .notHTTP, .notServing,
-    ]
-    private static let firstReason: UInt32 = 64
-    private static let firstGRPCStatus: UInt32 = 256
-    private static let firstStatus: UInt32 = 1000
-
-    /// Returns nil if the code is not that of a health report.
-    public init?(code: UInt32) {
-        switch code {
-        case 32: self = .healthy
-        case 33: self = .refuses
-        case 34: self = .isSilent
-        case 35: self = .breaksOff
-        case 36: self = .stopping
-        case 37: self = .disabled
-        case 38: self = .withdrawn
-        case Self.firstReason..<Self.firstReason + UInt32(Self.reasons.count):
-            self = Self.reasons[Int(code - Self.firstReason)]
-        case Self.firstGRPCStatus..<2 * Self.firstGRPCStatus: self = .failsGRPC(UInt8(code - Self.firstGRPCStatus))
-        case Self.firstStatus + 100...Self.firstStatus + 999: self = .fails(UInt16(code - Self.firstStatus))
-        default: return nil
-        }
-    }
-
-    public var code: UInt32 {
-        switch self {
-        case .healthy: 32
-        case .refuses: 33
-        case .isSilent: 34
-        case .breaksOff: 35
-        case .stopping: 36
-        case .disabled: 37
-        case .withdrawn: 38
-        case .fails(let status): Self.firstStatus + UInt32(status)
-        case .failsGRPC(let status): Self.firstGRPCStatus + UInt32(status)
-        case .unchecked, .unresolved, .noRoute, .untrusted, .failsTLS, .speaksTLS, .notHTTP, .notServing:
-            Self.firstReason + UInt32(Self.reasons.firstIndex(of: self) ?? 0)
-        }
-    }
-
-    /// The closest state that nodes with `x-piko-health` below 3 know. Those nodes stop using a tunnel if it sends an
-    /// unknown code.
-    public var forOlderNodes: Self {
-        switch self {
-        case .healthy, .refuses, .isSilent, .breaksOff, .fails, .stopping: self
-        case .disabled, .withdrawn, .unresolved, .noRoute, .untrusted, .failsTLS: .refuses
-        case .speaksTLS, .notHTTP: .breaksOff
-        case .unchecked, .notServing, .failsGRPC: .fails(503)
-        }
-    }
 
     /// - Parameters:
     ///   - status: the status of the response to a health check.

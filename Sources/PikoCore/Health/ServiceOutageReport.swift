@@ -2,33 +2,16 @@
 // A service that refuses connections may only be restarting. Its agent tracks that and reports it to the nodes, which
 // queue the requests meanwhile. Plain values without clock or sockets.
 
-/// An agent's report that a service that it could reach before has gone down or come back. It is sent as the code of a
-/// go away frame that does not close the tunnel.
+/// An agent's report that a service that it could reach before has gone down or come back.
 public enum ServiceOutageReport: Equatable, Sendable {
     case ended
     /// The service refuses connections. `secondsAgo` is nil if the agent has not used the service recently, and so does
     /// not know when the outage began.
     case began(secondsAgo: UInt8?)
 
-    private static let firstCode: UInt32 = 2000
     /// The maximum time that requests are queued if the start of the outage is unknown. It is short, because such an
     /// outage is rarely a restart.
     private static let maxUnknownWait: TimeAmount = .seconds(3)
-
-    /// Returns nil if the code is not that of an outage report.
-    public init?(code: UInt32) {
-        switch code {
-        case Self.firstCode: self = .ended
-        case Self.firstCode + 1: self = .began(secondsAgo: nil)
-        case Self.firstCode + 2...Self.firstCode + 257: self = .began(secondsAgo: UInt8(code - Self.firstCode - 2))
-        default: return nil
-        }
-    }
-
-    public var code: UInt32 {
-        guard case .began(let seconds) = self else { return Self.firstCode }
-        return Self.firstCode + (seconds.map { UInt32($0) + 2 } ?? 1)
-    }
 
     /// How long from now requests may wait for the service.
     public func remainingQueueTime(timeout: TimeAmount) -> TimeAmount {

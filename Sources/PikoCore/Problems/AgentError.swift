@@ -31,8 +31,6 @@ public struct AgentError: Hashable, Sendable {
         case invalidResponse, tokenFile
     }
 
-    private static let prefix: UInt32 = 1
-
     public let kind: Kind
     /// The error's number: an errno, one of the engine's own error codes, or an HTTP status. 0 if there is none.
     public let number: UInt16
@@ -41,16 +39,6 @@ public struct AgentError: Hashable, Sendable {
         self.kind = kind
         self.number = number
     }
-
-    /// Returns nil if the code is not that of an agent error.
-    public init?(code: UInt32) {
-        guard code >> 24 == Self.prefix, let kind = Kind(rawValue: UInt8(truncatingIfNeeded: code >> 16)) else {
-            return nil
-        }
-        self.init(kind, number: UInt16(truncatingIfNeeded: code))
-    }
-
-    public var code: UInt32 { (Self.prefix << 24) | (UInt32(kind.rawValue) << 16) | UInt32(number) }
 
     /// Whether the error concerns a single session. The agent sends such an error to only one node, so that it is
     /// counted once.

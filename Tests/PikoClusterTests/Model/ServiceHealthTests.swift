@@ -51,17 +51,8 @@ import Testing
         }
     }
 
-    @Test("an agent and a node mean the same by each code")
-    func codes() {
-        #expect(
-            [ServiceHealth.healthy, .refuses, .isSilent, .breaksOff, .stopping].map(\.code) == [32, 33, 34, 35, 36])
-        for code in UInt32(0)..<3000 {
-            guard let health = ServiceHealth(code: code) else { continue }
-            #expect(health.code == code && ServiceOutageReport(code: code) == nil)
-            #expect(health.forOlderNodes.code <= 36 || health.forOlderNodes.code >= 1100)
-        }
-        // Codes with another meaning (GoAwayCode).
-        for code: UInt32 in [0, 1, 2, 16, 17, 18, 19] { #expect(ServiceHealth(code: code) == nil) }
+    @Test("the response to a check gives the health")
+    func statuses() {
         #expect(ServiceHealth(status: 302, cause: nil) == .healthy)
         #expect(ServiceHealth(status: 502, cause: .refused) == .refuses)
         #expect(ServiceHealth(status: 502, cause: nil) == .fails(502), "the service itself has answered")

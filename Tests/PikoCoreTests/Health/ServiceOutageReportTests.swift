@@ -18,7 +18,7 @@ struct ServiceOutageTests {
             tracker.recordFailedConnect(isProbe: isProbe, at: after),
             tracker.recordFailedConnect(isProbe: false, at: after)
         )
-        let received = try #require(first.flatMap { ServiceOutageReport(code: $0.code) })
+        let received = try #require(first)
         #expect(received.remainingQueueTime(timeout: 10_000) == wait)
         #expect(received.remainingQueueTime(timeout: 0) == 0)
         #expect(second == nil, "a further failure must not prolong the wait")
