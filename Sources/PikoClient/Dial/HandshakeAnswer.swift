@@ -38,6 +38,8 @@ struct HandshakeAnswer {
     var peerAddress: SocketAddress?
     /// The client's own end of the connection.
     var localAddress: String?
+    /// For a request without an upgrade: a 200 counts as `upgraded`.
+    var acceptsOK = false
 
     /// `bytes`: everything received since the last heartbeat. Consumes nothing until the answer is complete.
     mutating func read(_ bytes: UnsafeRawBufferPointer, key: String) -> Reading {
@@ -70,6 +72,7 @@ struct HandshakeAnswer {
     }
 
     private mutating func decide(_ count: Int, body: UnsafeRawBufferPointer, key: String) -> Reading {
+        if acceptsOK, head.traits.status == 200 { return .upgraded(count) }
         guard head.traits.status == 101 else { return refusal(body) }
         guard head.traits.isUpgrade, let accept = head.fields.value(of: .secWebSocketAccept),
             WebSocketHandshake.accept(for: key).map({ Array($0.utf8) == Array(accept) }) == true

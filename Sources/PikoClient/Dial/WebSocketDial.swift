@@ -107,13 +107,14 @@ public final class WebSocketDial: ConnectionHandler, TunnelDial {
     }
 
     /// Opens a stream of the session and makes the same handshake on it. The connection arrives open, without a
-    /// handler and without a WebSocket.
+    /// handler and without a WebSocket. A request without an upgrade succeeds with a 200.
     /// - Parameter localAddress: our own end of the session's connection.
     static func dial(
         _ request: WebSocketRequest, in session: TunnelSession, localAddress: String?, completion: @escaping Completion
     ) -> WebSocketDial {
         let dial = WebSocketDial(request, on: session.loop, completion: completion)
         dial.answer.localAddress = localAddress
+        dial.answer.acceptsOK = !request.isUpgrade
         dial.start(in: session, as: .agentStream)
         return dial
     }

@@ -507,12 +507,12 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         _ = WebSocketDial.dial(request, in: tunnel.session, localAddress: nil) { [weak self, weak tunnel] result in
             guard let self, let tunnel else { return }
             switch result {
-            case .failure(let answer) where answer.status == 200:
+            case .success(let stream):
+                stream.abort()
                 tunnel.token.renewalDidSucceed(tokenHash: request.tokenHash)
             case .failure(let failure):
                 guard tunnel.token.renewalDidFail(with: request.tokenHash) else { return }
                 handler.tunnels(self, renewalDidFail: failure)
-            case .success(let stream): stream.abort()
             }
         }
     }
