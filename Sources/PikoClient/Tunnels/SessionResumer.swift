@@ -99,11 +99,14 @@ final class SessionResumer {
         }
 
         // The token file may be half written. If the error persists, the dial of the replacement tunnel reports it.
-        guard var request = try? listeners().first?.resumeRequest(to: node, attempt: attempt, timeout: timeout) else {
+        guard let listener = listeners().first,
+            var request = try? listener.settings.resumeRequest(to: node, attempt: attempt, timeout: timeout)
+        else {
             releaseDialTicket()
             return handle(.failed(.other))
         }
 
+        request.handshake.visited = listener.visited
         request.last = otherNodes
         dial = WebSocketDial.dial(request, on: session.loop) { [weak self] result in
             guard let self, let answer = dial?.node else { return }

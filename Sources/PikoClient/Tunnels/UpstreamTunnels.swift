@@ -92,7 +92,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// The nodes that have refused the last dials.
     private var refusedBy: [String] = []
     /// The last nodes that had a tunnel, without duplicates.
-    private var visited: [String] = []
+    private(set) var visited: [String] = []
     private var hasConnected = false
     private var isStopAnnounced = false
     private var isServiceDown = false
@@ -582,15 +582,6 @@ extension UpstreamTunnels {
     private func prepareResumer(of tunnel: Tunnel) {
         guard tunnel.resumer == nil else { return }
         tunnel.resumer = SessionResumer(of: tunnel.session, to: tunnel.node, queue: queue) { [unowned self] in [self] }
-    }
-
-    /// - Throws: `DialFailure.token`.
-    func resumeRequest(to node: TunnelNode, attempt: UInt32, timeout: TimeAmount) throws(DialFailure)
-        -> WebSocketRequest
-    {
-        var request = try settings.resumeRequest(to: node, attempt: attempt, timeout: timeout)
-        request.handshake.visited = visited
-        return request
     }
 
     /// Call it when a dial has succeeded, for a new tunnel or for a resumption.
