@@ -17,7 +17,7 @@ import Testing
         #expect(table.dialDidStall(database, isListed: false, now: start).isEmpty)
         #expect(table.didRespond(database).isEmpty && table.targets.isEmpty)
 
-        _ = table.dialDidStall(database, isListed: false, now: start)
+        _ = table.dialDidStall(database, isListed: true, now: start)
         #expect(states(table.didTimeOut(database, now: start)) == [.unresponsive])
         #expect(table.didTimeOut(database, now: start + .days(30)).isEmpty && table.contains(database))
         #expect(states(table.didRespond(database)) == [.responds])
@@ -29,6 +29,30 @@ import Testing
         #expect(states(table.didTimeOut(database, now: start)) == [.unknown])
         #expect(states(table.didTimeOut(database, now: start + .minutes(10))) == [.responds])
         #expect(table.targets.isEmpty)
+    }
+
+    @Test func aTargetInARangeThatHasLeftForGoodIsAProblemForAnHour() {
+        var table = UnresponsiveTargets()
+        _ = table.didRespond(database)
+        _ = table.dialDidStall(database, isListed: false, now: start)
+        #expect(states(table.didTimeOut(database, now: start)) == [.unresponsive])
+        #expect(table.didTimeOut(database, now: start + .minutes(59)).isEmpty)
+        #expect(states(table.didTimeOut(database, now: start + .minutes(60))) == [.responds])
+        #expect(table.targets.isEmpty)
+    }
+
+    @Test(arguments: [false, true]) func retiredTargetsDoNotKeepADatabaseOutOfTheTable(isListed: Bool) {
+        var table = UnresponsiveTargets()
+        for target in (1...UnresponsiveTargets.limit).map({ NetworkTarget(host: "10.0.0.\($0)", port: 22)! }) {
+            _ = table.didRespond(target)
+            _ = table.dialDidStall(target, isListed: false, now: start)
+        }
+
+        let mistyped = NetworkTarget("db.crop:5432")!
+        _ = table.didRespond(database)
+        _ = table.dialDidStall(database, isListed: isListed, now: start + .seconds(1))
+        _ = table.dialDidStall(mistyped, isListed: false, now: start + .seconds(2))
+        #expect(table.contains(database) && !table.contains(mistyped))
     }
 
     @Test func mistypedTargetsDoNotDisplaceAListedOne() {

@@ -33,19 +33,22 @@ public struct TargetHealth: Equatable, Sendable {
 ///
 /// A session for such a target would wait for the whole dial timeout before its node tries another agent. So the agent
 /// reports the target, and nodes rank the agent as unhealthy for that target alone. The agent probes each target in the
-/// table until it responds. It never refuses a session because of the table: it may be the only agent.
+/// table until it responds or expires. It never refuses a session because of the table: it may be the only agent.
 public struct UnresponsiveTargets: Sendable {
     public static let limit: Int = FixedLimit.unresponsiveTargets.value
     public static let probeTimeout: TimeAmount = .seconds(2)
     public static let probeInterval: TimeAmount = .seconds(4)
     /// How long an `unknown` target is probed after its last session.
-    private static let memory: TimeAmount = .minutes(10)
+    private static let unknownLifetime: TimeAmount = .minutes(10)
+    /// The same for a target that has responded before, but is not listed. Pods and workstations leave for good.
+    private static let knownLifetime: TimeAmount = .minutes(60)
     private static let maxReached: Int = 1024
 
     private struct Entry: Sendable {
         /// `responds` until a dial has timed out.
         var reported: TargetHealth.State = .responds
-        var expiry: Deadline
+        let isKnown: Bool
+        let expiry: Deadline
     }
 
     private var entries: [NetworkTarget: Entry] = [:]
@@ -67,19 +70,19 @@ public struct UnresponsiveTargets: Sendable {
     /// A client has given up on a slow dial. Only a probe's timeout confirms that.
     /// - Parameter isListed: the allowlist names the target itself, not a range.
     public mutating func dialDidStall(_ target: NetworkTarget, isListed: Bool, now: Deadline) -> [TargetHealth] {
-        let isKnown = isListed || reached.contains(target)
+        let isKnown = isListed || reached.contains(target) || entries[target]?.isKnown == true
+        let expiry: Deadline = isListed ? .distantFuture : now + (isKnown ? Self.knownLifetime : Self.unknownLifetime)
+
         var reports: [TargetHealth] = []
         if entries[target] == nil, entries.count == Self.limit {
-            // Mistyped targets must not keep a database out of the table.
+            // Mistyped or retired targets must neither keep a database out of the table, nor displace it.
             guard let oldest = entries.min(by: { $0.value.expiry < $1.value.expiry }),
-                oldest.value.expiry < .distantFuture
+                oldest.value.expiry <= expiry, oldest.value.expiry < .distantFuture
             else { return [] }
             reports = remove(oldest.key)
         }
 
-        let reported = entries[target]?.reported ?? .responds
-        let isKept = isKnown || reported == .unresponsive
-        entries[target] = Entry(reported: reported, expiry: isKept ? .distantFuture : now + Self.memory)
+        entries[target] = Entry(reported: entries[target]?.reported ?? .responds, isKnown: isKnown, expiry: expiry)
         assert(entries.count <= Self.limit, "the table is bounded")
         return reports
     }
@@ -89,7 +92,7 @@ public struct UnresponsiveTargets: Sendable {
         guard let entry = entries[target] else { return [] }
         guard now < entry.expiry else { return remove(target) }
 
-        let state: TargetHealth.State = entry.expiry == .distantFuture ? .unresponsive : .unknown
+        let state: TargetHealth.State = entry.isKnown ? .unresponsive : .unknown
         entries[target]?.reported = state
         return state == entry.reported ? [] : [TargetHealth(target: TargetDigest(target), state: state)]
     }
