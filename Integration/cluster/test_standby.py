@@ -8,6 +8,7 @@ import json
 import signal
 import threading
 import time
+import types
 
 import pytest
 from harness import builds, older
@@ -263,7 +264,7 @@ class Ingress:
         self.file = piko.directory / f"{program}.conf"
         if program == "haproxy":
             servers = "".join(f"  server n{number} {node.upstream}\n" for number, node in enumerate(nodes))
-            self.file.write_text(f"listen agents\n  mode http\n  bind {self.addr}\n  timeout connect 5s\n"
+            self.file.write_text(f"listen agents\n  mode http\n  bind {self.addr}\n  timeout connect 5s\n  option redispatch 1\n"
                                  f"  timeout client 1h\n  timeout server 1h\n{servers}")
         else:
             servers = "".join(f"server {node.upstream};" for node in nodes)
@@ -399,6 +400,32 @@ def test_a_request_goes_to_a_returning_standby_rather_than_fail(piko, queue):
         eventually(lambda: home.listeners("web") == 1)
         piko.spread(home, "web")
         assert [fetch(node.proxy, "web", "/", "POST", body=b"").body for node in (entry, home)] == [b"standby"] * 2
+
+
+@pytest.mark.plain("the ingress has no certificate")
+@pytest.mark.tokenless("the test reads gossip without a token")
+def test_a_rolling_upgrade_does_not_hold_a_standby_that_has_taken_over(piko):
+    old = piko.server("--grace-period", "30s")
+    successors = [types.SimpleNamespace(upstream=f"127.0.0.1:{free_port()}") for _ in range(2)]
+    with Patient("standby") as service, contextlib.ExitStack() as stack:
+        ingress = Ingress(piko, "haproxy", [old, *successors])
+        stack.callback(lambda: ingress.process.kill())
+        piko.agent("http", f"http://{ingress.addr}", "web", service.addr, "--standby", "--connect.tunnels", "1")
+        stack.callback(piko.stop)
+        eventually(lambda: old.listeners("web"))
+
+        # At its second move, the agent has lost a tunnel.
+        for successor in successors:
+            node = piko.server("--cluster.join", old.gossip, "--upstream.bind-addr", successor.upstream, "--grace-period", "30s")
+            old.signal(signal.SIGTERM)
+            assert old.wait(40) == 0
+            assert fetch(node.proxy, "web").body == b"standby"
+
+            # A hold would have left its key, or the key's tombstone.
+            name = json.loads(node.ask("/status/cluster/nodes/local").body)["id"]
+            keys = node.ask(f"/status/gossip/nodes/{name}").body
+            assert b"standby:web" in keys and b"returning:web" not in keys
+            old = node
 
 
 @pytest.mark.parametrize("size", [1, 2])

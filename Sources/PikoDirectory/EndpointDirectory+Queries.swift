@@ -67,9 +67,11 @@ extension EndpointDirectory {
     }
 
     /// Whether a standby that returns now may have shared its outage with the primary. That is not so if the standby
-    /// had taken over before. A node that has just started cannot know.
+    /// had taken over before. After a restart of all nodes, none can know.
     package func expectsPrimary(of endpoint: String, now: WallTime) -> Bool {
         guard let entry = entries[endpoint], let lost = entry.primaryLostAt else { return true }
+        // This node has joined after the takeover, as in a rolling upgrade. A standby's marks can follow its tunnels.
+        if entry.isServed, lost - entry.firstSeen < .seconds(1) { return false }
         return (entry.isServed ? now : entry.changedAt) - lost < Self.gossipDelay
     }
 
