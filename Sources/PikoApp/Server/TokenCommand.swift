@@ -24,7 +24,7 @@ struct Token: KeyedCommand {
                 usage: "token agent [ENDPOINT...] [flags]",
                 about: "Prints a token with which an agent serves these endpoints. '*' means all.",
                 examples: [
-                    .init("for one endpoint", "token agent my-db --expiry 1y"),
+                    .init("for one endpoint", "token agent my-db --name my-db --expiry 1y"),
                     .init("an enrolment key for a fleet", "token agent --device 'device-*'"),
                 ],
                 usual: ["name", "expiry", "tenant", "device", "config.path"])
@@ -68,7 +68,7 @@ struct Token: KeyedCommand {
                 finds the server in its container, /etc/piko/server.yaml or ~/.config/piko/server.yaml.
                 """,
             examples: [
-                .init("for the agent of my-db", "token agent my-db"),
+                .init("for the agent of my-db", "token agent my-db --name my-db"),
                 .init("for a user of it", "token client my-db --name ann"), .init("for an operator", "token admin"),
             ],
             usual: ["name", "expiry", "config.path"])
