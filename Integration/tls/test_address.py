@@ -6,6 +6,7 @@ import base64
 import contextlib
 import hashlib
 import json
+import os
 import re
 import shutil
 import signal
@@ -13,20 +14,27 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 
 import jwt
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from harness import acme, builds
+from harness.customer import mirror
 from harness.piko import Node, binary, has_listener
 from harness.ports import free_port
 from harness.process import PikoProcess, Process
 from harness.proxies import Tinyproxy
 from harness.systemd import Machine
 from harness.terminal import ForegroundJob
+from harness.tokens import bearer, derived, soon, token
 from harness.usage import eventually
+from peer import http1
 from peer.client import fetch
+from peer.link import Link
+from peer.service import Service
+from peer.wire import Wire, connect
 
 pytestmark = [pytest.mark.plain("init makes the certificate"), pytest.mark.tokenless("init makes the secret")]
 
@@ -132,6 +140,22 @@ def impostor(port, cert, key, version=ssl.TLSVersion.MAXIMUM_SUPPORTED):
             listener.shutdown(socket.SHUT_RDWR)
 
 
+class DistantProxy(Link):
+    """An HTTP proxy with enough delay for lanes. It leads each new connection to `behind`."""
+
+    def relay(self, near):
+        http1.read_head(near)
+        near.send(b"HTTP/1.1 200 OK\r\n\r\n")
+        super().relay(near)
+
+    def copy(self, source, sink, _):
+        with contextlib.suppress(OSError):
+            while data := source.sock.recv(1 << 20):
+                time.sleep(0.01)
+                sink.sock.sendall(data)
+        sink.wake()
+
+
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", pytest.param("[::1]", marks=pytest.mark.require("ipv6"))])
 def test_a_token_is_all_that_the_other_machine_needs(piko, service, home, host):
     server = Server(piko, "one", host=host).start()
@@ -219,6 +243,61 @@ def test_explicit_settings_outrank_the_token(piko, server, authority):
     assert "expected an https URL" in failed(piko.run(*client, *plain))
     for wrong in ("", server.pin[8:], server.pin[:-2], "key.pem"):
         assert "expected sha256//" in failed(piko.run(*client, "--connect.tls.pin", wrong))
+
+
+def test_the_usual_mistakes_with_a_token_get_no_advice_that_leads_to_plain_http(piko, server):
+    held = server.token("client", "db")
+    plain = "--connect.url", f"https://{server.admin}"
+    assert f"the token is for the server at {server.url}" in failed(
+        piko.run("forward", "list", "--connect.token-file", held, *plain))
+
+    # The URL stands for the default one, at which another test may have a server.
+    held.write_text(held.read_text()[:200])
+    closed = "--connect.url", f"http://localhost:{free_port()}"
+    assert "the token is cut off" in failed(piko.run("forward", "list", "--connect.token-file", held, *closed))
+
+
+def test_a_lane_sends_nothing_to_another_server(piko, server):
+    other, port = Server(piko, "other"), free_port()
+    with (
+        Service(mirror, raw=True, record=False) as service,
+        DistantProxy(f"127.0.0.1:{server.port}") as proxy,
+        impostor(port, other.folder / "tls.crt", other.folder / "tls.key") as received,
+    ):
+        flags = "--connect.proxy-url", f"http://{proxy.addr}", "--connect.tunnels", "1", "--grace-period", "1s"
+        agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"), *flags)
+        proxy.behind = f"127.0.0.1:{port}"
+        with Wire(connect(forward(piko, "--connect.token-file", server.token("client", "db")).addr, 60)) as client:
+
+            def echoes():
+                client.send(data := os.urandom(60_000))
+                return client.read_exact(len(data)) == data
+
+            eventually(lambda: echoes() and received, 60)
+            assert not any(received)
+            proxy.behind = f"127.0.0.1:{server.port}"
+            operator = [bearer(server.token("admin").read_text().strip())]
+            eventually(lambda: echoes() and server.node.metric("piko_upstreams_lanes", operator), 60)
+
+
+@pytest.mark.slow
+def test_a_tunnel_is_renewed_only_with_a_token_for_its_key(piko, service):
+    server, other = Server(piko, "one").start("--upstream.auth.leeway", "0s"), Server(piko, "other")
+    held = server.token("agent", "db", "--name", "db")
+    key, first, expiry = derived((server.folder / "secret").read_text().strip(), "upstream"), claims(held), soon(6)
+
+    def write(**changes):
+        held.with_suffix(".new").write_text(token({**first, **changes}, key))
+        held.with_suffix(".new").replace(held)
+
+    write(exp=expiry)
+    process = agent(piko, "tcp", "db", service, "--connect.token-file", held, "--connect.tunnels", "1")
+    write(exp=expiry + 3)
+    server.node.wait_line(lambda line: line["msg"] == "upstream token renewed")
+    # The server ignores the pin, so it would accept this token.
+    write(piko_pin=other.pin)
+    process.wait_line(lambda line: "is for another server" in line.get("error", ""))
+    assert server.node.log.count("upstream token renewed") == 1
 
 
 @pytest.mark.parametrize("role", ["agent", "client", "device", "login"])

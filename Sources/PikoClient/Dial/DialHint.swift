@@ -39,7 +39,7 @@ extension DialFailure {
     ///   - port: the port that the URL should lead to.
     ///   - names: how the user names the settings.
     ///   - endpoint: the one that was requested.
-    ///   - token: the one that was sent. It is evaluated only after a 401, or for an unknown CA.
+    ///   - token: the one that was sent. It is evaluated only for the failures that it can explain.
     package func hint(
         _ url: ConfiguredURL, _ port: ServerPort, _ names: SettingNameFormatter, endpoint: String = "",
         token: @autoclosure () -> UnverifiedToken = UnverifiedToken("")
@@ -55,10 +55,13 @@ extension DialFailure {
         }
 
         let fault: TokenFault? = refusal?.reason.tokenFault
-        let mayBeOtherServer: Bool = fault == .invalid || transportError?.cause == .authority
+        let cause: EngineError.Cause? = transportError?.cause
+        let mayBeOtherServer: Bool = fault == .invalid || cause == .authority || cause == .notTLS
         if mayBeOtherServer, let own = token().server, !own.url.isSame(as: url) {
             return "the token is for the server at \(own.url): leave \(names["connect.url"]) out to connect there"
         }
+        // Such a token has lost the URL of its server, which leaves the default.
+        if cause == .refused, url.isOnThisMachine, token().isTruncated { return UnverifiedToken.truncationHint }
 
         let text: String? =
             if let fault { hint.text(fault, token: token(), endpoint: endpoint) } else { hint.text(self) }

@@ -12,6 +12,7 @@ import PikoCore
 #endif
 
 package struct UnverifiedToken {
+    static let truncationHint: String = "the token is cut off: copy all of it"
     private static let maxListedNames = 10
     /// The length of each algorithm's signature in base64url. An RSA key has at least 2048 bits (RFC 7518 3.3).
     private static let minSignatureLengths: [String: Int] = [
@@ -137,7 +138,7 @@ package struct UnverifiedToken {
         return "the token is for another port: it is for \(intended.role)s; get one with 'piko token \(port.role)'"
     }
 
-    private var isTruncated: Bool {
+    var isTruncated: Bool {
         guard text.hasPrefix("eyJ"), header == nil || header?["alg"] != nil else { return false }
         guard parts.count >= 3 else { return true }
         let expected = header?["alg"]?.string.flatMap { Self.minSignatureLengths[$0] } ?? 0
@@ -153,7 +154,7 @@ package struct UnverifiedToken {
         }
         if text.lowercased().hasPrefix("bearer ") { return "the token begins with \"Bearer\": remove that word" }
         if first == "{" { return "the token is a JSON object, not a JSON Web Token (JWT)" }
-        if isTruncated { return "the token is cut off: copy all of it" }
+        if isTruncated { return Self.truncationHint }
 
         guard parts.count == 3, let header, let claims else {
             let isPath = ["/", "./", "../", "~/"].contains { text.hasPrefix($0) }
