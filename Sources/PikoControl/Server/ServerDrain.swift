@@ -11,7 +11,7 @@ struct ServerDrain {
     let node: ServerNode
     let control: LoopBound<ControlLoop>
     let frame: ProcessFrame<ServerLoop, ControlLoop>
-    let signalledAt = Deadline.now
+    let signalledAt: Deadline
 
     /// Maximum time between checks. The loops wake the thread earlier when something ends.
     private static let interval: TimeAmount = .milliseconds(50)

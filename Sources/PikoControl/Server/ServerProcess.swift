@@ -69,7 +69,7 @@ public final class ServerProcess {
                 live.reload { plan throws(ConfigurationError) in try apply(plan, node, control, store) }
                 node.problems.recordReload(rejection: live.rejection)
             } drain: { control in
-                ServerDrain(node: node, control: control, frame: frame).run()
+                ServerDrain(node: node, control: control, frame: frame, signalledAt: frame.mainThread.beginStop()).run()
             }
         }
     }

@@ -52,6 +52,14 @@ package final class MainThread: Sendable {
     /// Waits until another thread calls `wake`, at most for `timeout`.
     package func rest(atMost timeout: TimeAmount) { _ = semaphore.wait(timeout: Self.deadline(after: timeout)) }
 
+    /// Returns the time at which a stop begins, once the loops' clocks have passed it. They count whole milliseconds
+    /// and may lag by one, so a request that follows the "stopping" line could otherwise count as earlier work.
+    package func beginStop() -> Deadline {
+        let began = Deadline.now
+        while Deadline.now <= began + .milliseconds(1) { rest(atMost: .milliseconds(1)) }
+        return began
+    }
+
     private static func deadline(after timeout: TimeAmount) -> DispatchTime {
         .now() + .milliseconds(Int(clamping: timeout.milliseconds))
     }

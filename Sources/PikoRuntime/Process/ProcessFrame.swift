@@ -197,7 +197,7 @@ package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         _ loops: LoopGroup<Member>, interrupted: Duration? = nil, closing: TimeAmount = DrainPlan.closing,
         finishing: TimeAmount = .zero, reload: (() -> Void)? = nil
     ) {
-        let began = Deadline.now
+        let began = mainThread.beginStop()
         var gracePeriod = gracePeriod()
         if let interrupted, mainThread.wasInterrupted { gracePeriod = min(gracePeriod, interrupted) }
         if mainThread.hasFailed { gracePeriod = .zero }
