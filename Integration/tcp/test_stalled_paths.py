@@ -74,8 +74,9 @@ def test_a_new_session_dials_again_if_the_ingress_chose_a_frozen_node(piko):
         assert first.read_exact(1) == b"x"
         first.close()
         eventually(lambda: not service.live)
-        link.drop()
+        # In this order, because the forward dials at once if it has not yet seen the end of the first session.
         link.behind = f"127.0.0.1:{frozen.getsockname()[1]}"
+        link.drop()
         second = Wire(connect(piko.processes[-1].addr, 60))
         frozen.settimeout(30)
         with frozen.accept()[0]:
