@@ -54,7 +54,7 @@ ROUTES = [
 
 CORE = "Sources/PikoCore/{}.swift"
 ERROR_CONSTANTS = [
-    "Access/AccessRefusal", "HTTP/ErrorResponse", "Handshake/HandshakeRefusal", "Handshake/TunnelResumptionValidator",
+    "Access/AccessRefusal", "HTTP/LocalResponse", "Handshake/HandshakeRefusal", "Handshake/TunnelResumptionValidator",
     "Refusals/RefusalParser",
 ]  # fmt: skip
 

@@ -15,7 +15,7 @@ struct HTTP01Challenge: Policy {
         guard let proof = certificates.http01KeyAuthorization(at: path, host: request.site.host) else {
             return ACMEChallengeGuard.notFound
         }
-        var answer = ErrorResponse(200, "")
+        var answer = LocalResponse(status: 200)
         answer.document = String(decoding: proof, as: UTF8.self)
         return .answer(answer)
     }

@@ -19,19 +19,19 @@ extension LoginPolicy {
     func issueAppLoginCode(
         for program: LoginPage.ClientApplication, identity: SSOIdentity, challenge: String, to url: String?
     )
-        -> ErrorResponse
+        -> LocalResponse
     {
         let code = OneTimeLoginCode(
             id: RandomText.make(), end: LoginSessions.now + Self.codeLifetime, goal: PostLoginDestination(),
             identity: identity)
         let sealed = redirects.logins.seal.encrypt(code.text, for: .programCode, boundTo: challenge)
-        guard let url else { return ErrorResponse(.showCode(sealed, for: program)) }
+        guard let url else { return LocalResponse(.showCode(sealed, for: program)) }
         return LoginRedirects.makeRedirectResponse(to: "\(url)?code=\(sealed)")
     }
 
     /// Handles the API that `piko login` and the dashboard call. Depending on the request, it returns the server's
     /// URLs, exchanges a code for a token, or logs the user out.
-    func handleLoginAPIRequest(_ head: RequestHead) -> ErrorResponse {
+    func handleLoginAPIRequest(_ head: RequestHead) -> LocalResponse {
         // A request without a usable token gets only the server's public URLs.
         guard let token = (try? head.presentedToken())?.token else {
             return makeJSONResponse(facts)
@@ -58,10 +58,10 @@ extension LoginPolicy {
         [("url", .text(redirects.names.url.home)), ("agents", .text(agents))]
     }
 
-    private static var invalid: ErrorResponse { ErrorResponse(401, "invalid code") }
+    private static var invalid: LocalResponse { LocalResponse(401, "invalid code") }
 
-    private func makeJSONResponse(_ fields: [(String, JSONValue)]) -> ErrorResponse {
-        var response = ErrorResponse(200, "login")
+    private func makeJSONResponse(_ fields: [(String, JSONValue)]) -> LocalResponse {
+        var response = LocalResponse(status: 200)
         response.json = JSONValue.object(fields).text
         response.lines = "cache-control: no-store\r\n"
         response.isPrivate = true

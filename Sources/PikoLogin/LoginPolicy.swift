@@ -83,7 +83,7 @@ final class LoginPolicy: Policy {
     {
         switch action {
         case .notFound: return .refuse(.notFound)
-        case .page(let page): return .answer(ErrorResponse(page))
+        case .page(let page): return .answer(LocalResponse(page))
         case .failed(let message, let goal): return .answer(makeFailurePage(message, retrying: goal))
         case .redirect(let url): return .answer(LoginRedirects.makeRedirectResponse(to: url, cookies: line))
         case .open(let goal): return .answer(redirectToOriginalPage(goal, head: request.head))
@@ -176,7 +176,7 @@ final class LoginPolicy: Policy {
     }
 
     private func completeLogin(claims: UserClaims, attempt: OAuthLoginState, from client: NumericAddress?)
-        -> ErrorResponse
+        -> LocalResponse
     {
         let logins = redirects.logins
         logins.provider.logRefusedScopes(attempt.scopes?.refused ?? [])
@@ -192,7 +192,7 @@ final class LoginPolicy: Policy {
             // a tab that reloads by itself cannot undo a logout.
             var query = attempt.goal.query
             query.append(name: "asked", value: "1")
-            return ErrorResponse(.loggedOut(login: query.appended(to: redirects.names.url(of: .begin))))
+            return LocalResponse(.loggedOut(login: query.appended(to: redirects.names.url(of: .begin))))
         }
 
         // The session must begin after the user's last logout. That time may be in the future, if the node that
@@ -221,18 +221,18 @@ final class LoginPolicy: Policy {
     private func redirectToOriginalPage(
         _ goal: PostLoginDestination, head: RequestHead, cookies lines: EscapedHeadText = ""
     )
-        -> ErrorResponse
+        -> LocalResponse
     {
         let url = redirects.names.destinationURL(of: goal)
         guard head.opensTab else { return LoginRedirects.makeRedirectResponse(to: url, cookies: lines) }
-        var response = ErrorResponse(LoginPage.redirectAfterLogin(to: url, isInTab: goal.isInTab))
+        var response = LocalResponse(LoginPage.redirectAfterLogin(to: url, isInTab: goal.isInTab))
         response.lines += lines
         return response
     }
 
     // MARK: Log out
 
-    private func logOut(_ identity: SSOIdentity?, from client: NumericAddress?) -> ErrorResponse {
+    private func logOut(_ identity: SSOIdentity?, from client: NumericAddress?) -> LocalResponse {
         if let identity {
             redirects.logins.logOut(identity)
             log.named("audit").info("logged out") {
@@ -241,7 +241,7 @@ final class LoginPolicy: Policy {
             }
         }
 
-        var response = ErrorResponse(LoginPage.loggedOut(login: redirects.names.url(of: .begin)))
+        var response = LocalResponse(LoginPage.loggedOut(login: redirects.names.url(of: .begin)))
         response.lines += Self.makeDeleteCookieHeader(PikoCookies.login)
         response.lines += LoginSessions.makeSetCookieHeader(PikoCookies.logout, value: "1", maxAge: .days(365))
         return response
@@ -254,13 +254,13 @@ final class LoginPolicy: Policy {
 
     // MARK: Failures
 
-    private func makeFailurePage(_ message: String, retrying goal: PostLoginDestination) -> ErrorResponse {
-        ErrorResponse(
+    private func makeFailurePage(_ message: String, retrying goal: PostLoginDestination) -> LocalResponse {
+        LocalResponse(
             .failed(message, retryURL: redirects.names.destinationURL(of: goal)), status: 400, text: "login failed")
     }
 
     private func handleProviderFailure(_ failure: LoginFailure, retrying goal: PostLoginDestination)
-        -> ErrorResponse
+        -> LocalResponse
     {
         log.peer(.warn, "login failed") { $0.add("error", failure.reason) }
         var response = makeFailurePage("The identity provider does not respond as expected.", retrying: goal)

@@ -39,8 +39,8 @@ struct LoginRedirects {
 
     /// An uncacheable 302 response.
     /// - Parameter lines: `Set-Cookie` lines to add.
-    static func makeRedirectResponse(to url: String, cookies lines: EscapedHeadText = "") -> ErrorResponse {
-        var response = ErrorResponse(302, "login")
+    static func makeRedirectResponse(to url: String, cookies lines: EscapedHeadText = "") -> LocalResponse {
+        var response = LocalResponse(status: 302)
         response.isPrivate = true
         response.lines = "location: \(url)\r\n\(lines)cache-control: no-store\r\nreferrer-policy: no-referrer\r\n"
         return response
@@ -51,7 +51,7 @@ struct LoginRedirects {
     ///   newer than this cookie. Otherwise another node might accept the old session and send the browser back in a
     ///   loop.
     func redirectToLogin(_ head: RequestHead, at site: Site, insteadOf cookie: UnsafeRawBufferPointer?)
-        -> ErrorResponse?
+        -> LocalResponse?
     {
         guard let place = site.loginHostLabel() else { return nil }
 
@@ -65,13 +65,13 @@ struct LoginRedirects {
         guard head.opensTab else { return Self.makeRedirectResponse(to: url, cookies: line) }
         // Respond with a page whose script saves the requested URL in `sessionStorage`. A plain redirect would lose the
         // fragment, which browsers do not send, and the URL may be too long for a query parameter.
-        var response = ErrorResponse(.redirectToLogin(at: url), status: 401, text: HandshakeRefusal.loginRequired.text)
+        var response = LocalResponse(.redirectToLogin(at: url), status: 401, text: HandshakeRefusal.loginRequired.text)
         response.lines += line
         return response
     }
 
     /// Redirects from an alias of an endpoint, where the session cookie is not valid, to its canonical host name.
-    func redirectToCanonicalHost(_ head: RequestHead, at site: Site) -> ErrorResponse? {
+    func redirectToCanonicalHost(_ head: RequestHead, at site: Site) -> LocalResponse? {
         guard site.isOtherName, let url = names.url[site.endpoint] else { return nil }
         return Self.makeRedirectResponse(to: url + String(decoding: head.pathAndQuery, as: UTF8.self))
     }
@@ -81,7 +81,7 @@ struct LoginRedirects {
     func redirectWithOneTimeCode(
         to goal: PostLoginDestination, as identity: SSOIdentity, cookies lines: EscapedHeadText = ""
     )
-        -> ErrorResponse
+        -> LocalResponse
     {
         guard !goal.endpoint.isEmpty, let endpoint = names.url[goal.endpoint] else {
             return Self.makeRedirectResponse(to: names.url.home + goal.path, cookies: lines)

@@ -13,7 +13,7 @@ extension LoginSessions: SSOAuthenticator {
     func loginRedirect(
         for head: RequestHead, at site: Site, rejectedCookie cookie: UnsafeRawBufferPointer?, names: LoginHostClassifier
     )
-        -> ErrorResponse?
+        -> LocalResponse?
     {
         let answers = LoginRedirects(logins: self, names: names)
         return answers.redirectToLogin(head, at: site, insteadOf: cookie)

@@ -56,7 +56,7 @@ private final class Browser {
         return TestRequest("\(method) \(rest.dropFirst(host.count))", host: host, fields + cookie, configuration)
     }
 
-    private func keepCookies(of response: ErrorResponse, at host: String) {
+    private func keepCookies(of response: LocalResponse, at host: String) {
         for line in response.values(of: "set-cookie") {
             let pair = line.prefix { $0 != ";" }.split(separator: "=", maxSplits: 1).map(String.init)
             cookies[host, default: [:]][pair[0]] = pair.dropFirst().first
@@ -67,7 +67,7 @@ private final class Browser {
     /// - Parameter provider: what the policy gets if it asks the provider.
     @discardableResult
     func open(_ url: String, _ method: String = "GET", _ fields: String..., provider: Any? = nil) throws
-        -> ErrorResponse
+        -> LocalResponse
     {
         let (request, list) = (request(url, method, fields), [policy] as [any Policy])
         var decision = list.decide(about: request, canWait: true)
@@ -75,10 +75,11 @@ private final class Browser {
             request.findings.append(PolicyLookupResult(of: question, value: try #require(provider)))
             decision = list.decide(about: request, canWait: true)
         }
+        // These two statuses stand for no response.
         switch decision {
-        case .pass: return ErrorResponse(0, "pass")
-        case .wait: return ErrorResponse(0, "wait")
-        case .refuse(let error): return ErrorResponse(error.status, error.text)
+        case .pass: return LocalResponse(status: 0)
+        case .wait: return LocalResponse(status: 1)
+        case .refuse(let error): return LocalResponse(error.status, error.text)
         case .answer(let response):
             keepCookies(of: response, at: request.site.host)
             return response
@@ -114,7 +115,7 @@ private final class Browser {
     }
 }
 
-extension ErrorResponse {
+extension LocalResponse {
     fileprivate func values(of name: String) -> [String] {
         lines.text.split(separator: "\r\n").filter { $0.hasPrefix("\(name): ") }.map {
             String($0.dropFirst(name.count + 2))
@@ -134,7 +135,7 @@ extension String {
     @Test("requests for endpoints pass, and the bare host name serves only the pages of the login")
     func paths() throws {
         let browser = try Browser()
-        #expect("\(try browser.open("https://web.piko.example.com/").text)" == "pass")
+        #expect(try browser.open("https://web.piko.example.com/").status == 0)
         #expect(try browser.open("\(Browser.home)/").document.contains("Log in to open the services"))
         #expect(try browser.open("\(Browser.home)/other").status == 404)
     }
@@ -188,7 +189,7 @@ extension String {
         let consent =
             "\(Browser.home)/_piko/login/program?port=9&challenge=\(LoginSessions.pkceChallenge(of: "verifier".utf8))"
         let code = try #require(try browser.open(consent, "POST").location.parameter("code"))
-        func exchange(_ verifier: String) throws -> ErrorResponse {
+        func exchange(_ verifier: String) throws -> LocalResponse {
             try browser.open("\(Browser.home)/_piko/v1/login", "POST", "Authorization: Bearer \(verifier).\(code)")
         }
         #expect(try exchange("other").status == 401)

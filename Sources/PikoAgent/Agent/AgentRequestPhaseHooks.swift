@@ -48,7 +48,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
     func openTunnel(on connection: Connection) {}
     func join(_ client: ClientConnection) {}
     func visibleError(_ error: ProxyError, for head: RequestHead) -> ProxyError { error }
-    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {}
+    func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection) {}
     func recordServiceFailure(of client: ClientConnection) {}
 
     func recordDenial(of client: ClientConnection, error: StaticString) {

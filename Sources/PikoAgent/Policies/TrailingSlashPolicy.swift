@@ -19,7 +19,7 @@ struct TrailingSlashPolicy: Policy {
         guard path.elementsEqual(route.utf8), request.head.opensPage else { return .pass }
 
         // Browsers would cache a 301 beyond the life of the route.
-        var response = ErrorResponse(302, "trailing slash required")
+        var response = LocalResponse(status: 302)
         response.lines = "location: \(route)/\(String(decoding: target[path.endIndex...], as: UTF8.self))\r\n"
         return .answer(response)
     }

@@ -17,7 +17,7 @@ package protocol SSOAuthenticator: AnyObject, Sendable {
     func loginRedirect(
         for head: RequestHead, at site: Site, rejectedCookie cookie: UnsafeRawBufferPointer?, names: LoginHostClassifier
     )
-        -> ErrorResponse?
+        -> LocalResponse?
 
     /// The page at which an operator allows the dashboard to log in, and the PKCE verifier for the resulting code.
     func beginDashboardLogin(_ names: LoginHostClassifier) -> (url: String, verifier: String)

@@ -8,7 +8,7 @@ import PikoProxy
 
 package struct ACMEChallengeGuard: Policy {
     package static let path = "/.well-known/acme-challenge/"
-    package static var notFound: PolicyDecision { .answer(ErrorResponse(404, "no such proof")) }
+    package static var notFound: PolicyDecision { .answer(LocalResponse(404, "no such proof")) }
 
     private let names: CertificateNameMapper
     private let sites: SiteRegistry

@@ -31,7 +31,7 @@ struct EndpointListPolicy: Policy {
         }
 
         guard gate.tokens.areAsked else {
-            return .answer(authenticator == nil ? ErrorResponse(403, Self.noAuthentication) : loginRequired)
+            return .answer(authenticator == nil ? LocalResponse(403, Self.noAuthentication) : loginRequired)
         }
         if presented == nil, authenticator != nil { return .answer(loginRequired) }
 
@@ -49,8 +49,8 @@ struct EndpointListPolicy: Policy {
         "this server lists no endpoints, because it does not authenticate clients"
     }
 
-    private var loginRequired: ErrorResponse {
-        var response = ErrorResponse(401, HandshakeRefusal.loginRequired.text)
+    private var loginRequired: LocalResponse {
+        var response = LocalResponse(401, HandshakeRefusal.loginRequired.text)
         if !gate.tokens.areAsked { response.cause = AccessRefusal.peopleOnly }
         return response
     }
@@ -68,7 +68,7 @@ struct EndpointListPolicy: Policy {
     private func listEndpoints(for grant: TokenGrant, request: any PolicyInput) -> PolicyDecision {
         request.user = grant.name
         if check.revocations.isRevoked(grant.names) {
-            return grant.identity == nil ? .refuse(ProxyError(.revoked)) : .answer(ErrorResponse(403, "locked out"))
+            return grant.identity == nil ? .refuse(ProxyError(.revoked)) : .answer(LocalResponse(403, "locked out"))
         }
         if let denial = check.revocations.denialReason(forTenantOf: grant.bearer) {
             return .refuse(ProxyError(TokenFault(denial)))
@@ -79,7 +79,7 @@ struct EndpointListPolicy: Policy {
             rules: check.permissions.access, revocations: check.revocations, now: WallTime.now,
             exposure: check.permissions.exposure)
 
-        var response = ErrorResponse(200, "endpoints")
+        var response = LocalResponse(status: 200)
         response.json =
             JSONValue.object([
                 ("user", .text(grant.bearer.name)), ("credential", .text(grant.identity == nil ? "token" : "login")),

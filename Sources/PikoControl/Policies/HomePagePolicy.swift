@@ -20,7 +20,7 @@ struct HomePagePolicy: Policy {
         if path.starts(with: "/_piko/v1/".utf8) { return .pass }
         guard path.elementsEqual("/".utf8) else { return .refuse(.notFound) }
 
-        var response = ErrorResponse(200, "home")
+        var response = LocalResponse(status: 200)
         response.document = HomePage.html(domain: domain)
         response.lines = HomePage.lines
         return .answer(response)

@@ -22,7 +22,7 @@ struct RedirectPolicy: Policy {
 
         // After a 301, browsers turn other methods into GET. Reads still get a 301, because devices may not know 308.
         let isRead = head.traits.method == .get || head.traits.method == .head
-        var response = ErrorResponse(isRead ? 301 : 308, "HTTPS required")
+        var response = LocalResponse(status: isRead ? 301 : 308)
         let path = String(decoding: head.pathAndQuery, as: UTF8.self)
         let start = path.hasPrefix("/") ? "" : "/"
         response.lines = "location: https://\(request.site.host)\(port)\(start)\(path)\r\n"

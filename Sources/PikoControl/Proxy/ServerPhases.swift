@@ -159,7 +159,7 @@ final class ServerPhases: RequestPhases {
         isOfAgent(head) && error != .tooManyRequests ? .portForClients : error
     }
 
-    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection) {
+    func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection) {
         if error == .upgradeRequired {
             var handshake = HandshakeResponse()
             handshake.exposure = exposure(to: client)

@@ -126,13 +126,13 @@ final class ServerPacketChannel: PacketChannelHandler {
         guard let lane = try? moving.land(on: server.loop) else { return }
         guard let channel, channel.number == number else {
             // The lane belongs to the agent's channel to another node.
-            lane.write(ErrorResponse(409, "already connected"))
+            lane.write(LocalResponse(409, "already connected"))
             return lane.close()
         }
 
         // Refuse with a temporary error: after an outage, this node may still count lanes that the agent has closed.
         guard channel.isOpen, channel.laneCount < PacketChannel.maxLanes else {
-            lane.write(ErrorResponse(503, "enough lanes"))
+            lane.write(LocalResponse(503, "enough lanes"))
             return lane.close()
         }
 

@@ -52,7 +52,7 @@ extension ServerLoop {
         // This fails if no descriptor is free. The agent then sees a closed connection and dials again.
         guard let lane = try? moving.land(on: loop) else { return }
         func refuse(status: UInt16, text: StaticString) {
-            var response = ErrorResponse(status, text)
+            var response = LocalResponse(status, text)
             response.lines = node.handshakeResponse.lines
             lane.write(response)
             lane.close()

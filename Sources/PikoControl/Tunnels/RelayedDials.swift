@@ -44,9 +44,9 @@ extension ServerNode {
     var requiresAgentCertificates: Bool { !configuration.upstream.tls.clientCAs.isEmpty }
 
     /// Returns a 409 response, which makes the agent dial again in order to reach another node.
-    func redialResponse() -> ErrorResponse {
+    func redialResponse() -> LocalResponse {
         refusals.upstreams.increment("409")
-        var response = ErrorResponse(409, "already connected")
+        var response = LocalResponse(409, "already connected")
         response.lines = handshakeResponse.lines
         return response
     }

@@ -106,7 +106,7 @@ extension ServerLoop {
             }
         }
 
-        var response = ErrorResponse(refusal.status, refusal.text)
+        var response = LocalResponse(refusal.status, refusal.text)
         response.lines = node.handshakeResponse.lines
         connection.write(response)
         connection.close()

@@ -399,7 +399,7 @@ final class UpstreamHandshake: ConnectionHandler {
         if let refusal = server.refusal(of: agent, toContinue: tunnel) { return refuse(connection, refusal) }
         server.adoptToken(of: agent, for: tunnel)
 
-        var response = ErrorResponse(200, "ok")
+        var response = LocalResponse(status: 200)
         response.json = "{}"
         return send(response, on: connection)
     }
@@ -410,7 +410,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .wait: return .waits
         case .refuse(let refusal): return refuse(connection, refusal)
         case .json(let body):
-            var response = ErrorResponse(200, "ok")
+            var response = LocalResponse(status: 200)
             response.json = body.text
             response.lines = "cache-control: no-store\r\n"
             return send(response, on: connection)
@@ -453,7 +453,7 @@ final class UpstreamHandshake: ConnectionHandler {
             server.node.audit.recordRefusal(
                 of: endpoint ?? "", reason: error, name: grant?.bearer.name ?? owner, from: agent.client.textWithPort)
         }
-        var response = ErrorResponse(status, text)
+        var response = LocalResponse(status, text)
         // The node that has passed the dial on relays only answers that name this node.
         if passed != nil { response.lines = server.node.handshakeResponse.lines }
         if status == 404, !ReservedPath.mayBeReserved(head.pathAndQuery),
@@ -475,7 +475,7 @@ final class UpstreamHandshake: ConnectionHandler {
         directory.withMissingAgentTracker { $0.recordSignOfLife(name, now: server.loop.now) }
     }
 
-    private func send(_ response: ErrorResponse, on connection: Connection) -> Progress {
+    private func send(_ response: LocalResponse, on connection: Connection) -> Progress {
         connection.write(response)
         isOver = true
         connection.shut()

@@ -16,7 +16,7 @@ public enum AccessRefusal: Equatable, Sendable {
     /// The response to a refused request.
     public enum Reply {
         case error(ProxyError)
-        case response(ErrorResponse)
+        case response(LocalResponse)
     }
 
     /// - Parameter loginHosts: where users log in; nil without single sign-on.
@@ -44,7 +44,7 @@ public enum AccessRefusal: Equatable, Sendable {
                     notice: loginHosts.map { identity.accessDeniedNotice(at: attempt.endpoint, loginHosts: $0) },
                     for: attempt)
             }
-            var response = ErrorResponse(403, "not allowed")
+            var response = LocalResponse(403, "not allowed")
             let reason = identity.deniedMessage(at: attempt.endpoint, loginHosts: loginHosts)
             response.json = JSONValue.object([("error", .text(reason))]).text
             return .response(response)
@@ -61,7 +61,7 @@ public enum AccessRefusal: Equatable, Sendable {
 
     private static func forbiddenReply(_ text: StaticString, notice: ErrorNotice?, for attempt: AccessAttempt) -> Reply
     {
-        var response = ErrorResponse(403, text)
+        var response = LocalResponse(403, text)
         // Only browsers get the notice, which may contain the user's account.
         if attempt.head.opensPage {
             response.notice = notice
@@ -82,7 +82,7 @@ public enum AccessRefusal: Equatable, Sendable {
             return .error(ProxyError(fault))
         }
 
-        var response = ErrorResponse(401, isAnonymous && people ? HandshakeRefusal.loginRequired.text : fault.text)
+        var response = LocalResponse(401, isAnonymous && people ? HandshakeRefusal.loginRequired.text : fault.text)
         if !isAnonymous { response.tokenFault = fault }
         response.notice =
             isAnonymous && people

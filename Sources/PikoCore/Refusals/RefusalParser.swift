@@ -63,7 +63,7 @@ extension Refusal.Reason {
             (HandshakeRefusal.portForAgents.text, .portForAgents),
             (HandshakeRefusal.tunnelEnded.text, .tunnelEnded),
             (AccessRefusal.networkNotAllowed, .networkNotAllowed),
-            (ErrorResponse.speaksTLS, .speaksTLS),
+            (LocalResponse.speaksTLS, .speaksTLS),
         ]
         pairs += TokenFault.allCases.map { ($0.reason, .token($0)) }
         pairs += ProxyError.Kind.allCases.map { (ProxyError($0, source: .node).text, .proxy($0)) }

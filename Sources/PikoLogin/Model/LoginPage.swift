@@ -141,9 +141,10 @@ struct LoginPage: Equatable, Sendable {
         """
 }
 
-extension ErrorResponse {
-    init(_ page: LoginPage, status: UInt16 = 200, text: StaticString = "login") {
-        self.init(status, text)
+extension LocalResponse {
+    init(_ page: LoginPage, status: UInt16 = 200, text: StaticString = "") {
+        self.init(status: status)
+        self.text = text
         document = page.text
         lines = HomePage.lines
         isPrivate = true

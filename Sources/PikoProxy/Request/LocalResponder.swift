@@ -11,12 +11,12 @@ struct LocalResponder {
     let kind: ClientKind
 
     /// The response to a CORS preflight that the listener's headers permit; nil for any other request.
-    func preflightResponse(to request: ProxyRequest) -> ErrorResponse? {
+    func preflightResponse(to request: ProxyRequest) -> LocalResponse? {
         let lines = proxy.settings.permissions
         guard !lines.isEmpty, request.traits.method == .options,
             let head = request.message.parseHead(limits: proxy.settings.headLimits), head.isCORSPreflight
         else { return nil }
-        var answer = ErrorResponse(200, "")
+        var answer = LocalResponse(status: 200)
         answer.lines = lines
         answer.isPrivate = true  // the lines name the origin
         let known = lines.text.lowercased()
@@ -33,11 +33,11 @@ struct LocalResponder {
 
     /// Makes the response to a request that no upstream will answer, and logs it if it is a failure.
     /// - Parameter own: a policy's response, if any.
-    func makeResponse(to request: inout ProxyRequest, error: ProxyError, own: ErrorResponse?) -> ErrorResponse {
+    func makeResponse(to request: inout ProxyRequest, error: ProxyError, own: LocalResponse?) -> LocalResponse {
         let recorder = RequestRecorder(proxy: proxy)
         // The endpoint has an agent, so that this is no mistake of the client.
         if error.cause == .noNode { recorder.countAsOpen(&request) }
-        var response = ErrorResponse(error.status, request.tcp == nil ? proxy.phases.text(of: error) : error.textForTCP)
+        var response = LocalResponse(error.status, request.tcp == nil ? proxy.phases.text(of: error) : error.textForTCP)
         response.cause = error.cause?.text
         if error == .refusedByPolicy, let own { response = own }
         if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
@@ -70,7 +70,7 @@ struct LocalResponder {
         return response
     }
 
-    func write(_ response: ErrorResponse, to client: Connection, for request: inout ProxyRequest, closes: Bool) {
+    func write(_ response: LocalResponse, to client: Connection, for request: inout ProxyRequest, closes: Bool) {
         var response = response
         response.requestID = request.id
         response.date = proxy.date.text(at: Int64(WallTime.now.wholeUnixSeconds))

@@ -18,8 +18,8 @@ package enum PolicyDecision {
     /// The next policy decides.
     case pass
     case refuse(ProxyError)
-    /// Refuses with a response of the policy's own, such as `ErrorResponse(403, "country not allowed")`.
-    indirect case answer(ErrorResponse)
+    /// Refuses with a response of the policy's own, such as `LocalResponse(403, "country not allowed")`.
+    indirect case answer(LocalResponse)
     /// The policy needs an asynchronous lookup first. Afterwards all policies run again, and this one reads the result
     /// with `lookupResult`.
     indirect case wait(PolicyLookup)

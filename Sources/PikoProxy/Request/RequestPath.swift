@@ -173,7 +173,7 @@ extension ClientConnection {
         case .breakOffUpstream: upstream.abort(in: proxy, afterQueue: true)
         case .respond(let error, let closes): respond(error, closes: closes)
         case .respondBadBody:
-            responder.write(ErrorResponse(400, "malformed chunked body"), to: downstream, for: &request, closes: true)
+            responder.write(LocalResponse(400, "malformed chunked body"), to: downstream, for: &request, closes: true)
         case .finish(let outcome, let fate):
             finishRecording(outcome == .clientGone && known.forward?.hasLeft == true ? .complete : outcome)
             endRequest()

@@ -112,7 +112,7 @@ package protocol RequestPhases: AnyObject {
     /// The text of an error response.
     func text(of error: ProxyError) -> StaticString
     /// Adds to an error response what this process knows about the mistake.
-    func explain(_ response: inout ErrorResponse, of error: ProxyError, to client: ClientConnection)
+    func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection)
 
     // MARK: 6. Record
 

@@ -17,7 +17,7 @@ struct PolicyEvaluationState {
     /// The decision of a policy that refuses the request with a response of its own.
     var refusal = PolicyDecision.pass
 
-    mutating func takeResponse() -> ErrorResponse? {
+    mutating func takeResponse() -> LocalResponse? {
         defer { refusal = .pass }
         return if case .answer(let response) = refusal { response } else { nil }
     }
@@ -62,7 +62,7 @@ extension ClientConnection {
         case .outOfMemory(let bytes):
             proxy.recordMemoryShortage()
             // If the client is a peer, mark the response as a refusal, so that the peer can try another upstream.
-            var response = ErrorResponse(ProxyError.overloaded.status, ProxyError.overloaded.text)
+            var response = LocalResponse(ProxyError.overloaded.status, ProxyError.overloaded.text)
             response.isRefusal = !kind.isExternal
             rejectHead(bytes.all, with: response)
             proxy.recycle(bytes)
@@ -111,18 +111,18 @@ extension ClientConnection {
                 $0.add("peer", downstream.peerAddress?.description ?? "")
                 $0.add("hint", "it is accepted only with proxy.proxy_protocol, from proxy.trusted_proxies")
             }
-            rejectHead(bytes.all, with: ErrorResponse(400, ProxyProtocol.unexpectedHeader))
+            rejectHead(bytes.all, with: LocalResponse(400, ProxyProtocol.unexpectedHeader))
             return bytes.all.count
         }
 
         // The end of the head was found, so an incomplete head means a bad line end.
         let fault = fault == .incomplete ? .badLineEnd : fault
-        rejectHead(bytes.all, with: ErrorResponse(fault.status, fault.text))
+        rejectHead(bytes.all, with: LocalResponse(fault.status, fault.text))
         return bytes.all.count
     }
 
     /// Answers a head that is not a valid request, logs it and closes the connection. The head's Origin is unknown.
-    private func rejectHead(_ bytes: UnsafeRawBufferPointer, with response: ErrorResponse) {
+    private func rejectHead(_ bytes: UnsafeRawBufferPointer, with response: LocalResponse) {
         var response = response
         response.allowedOrigin = "*"
 
@@ -147,7 +147,7 @@ extension ClientConnection {
         }
 
         let error = ProxyError.clientTimeout
-        rejectHead(UnsafeRawBufferPointer(start: nil, count: 0), with: ErrorResponse(error.status, error.text))
+        rejectHead(UnsafeRawBufferPointer(start: nil, count: 0), with: LocalResponse(error.status, error.text))
     }
 
     // MARK: Waiting for a policy

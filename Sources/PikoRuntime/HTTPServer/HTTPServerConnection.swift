@@ -231,14 +231,14 @@ package final class HTTPServerConnection: ConnectionHandler {
         idleSince = connection.loop.now
         hasAnswered = true
 
-        let reason = String(describing: ErrorResponse.reason(answer.status))
+        let reason = String(describing: LocalResponse.reason(answer.status))
         let connectionLine: EscapedHeadText = closes ? "connection: close\r\n" : ""
         let lines: EscapedHeadText = """
             HTTP/1.1 \(answer.status) \(reason)\r
             date: \(WallTime.now.httpDate)\r
             content-type: \(answer.contentType)\r
             content-length: \(answer.body.count)\r
-            \(answer.fields)\(ErrorResponse.hint(answer.status))\(connectionLine)\r
+            \(answer.fields)\(LocalResponse.hint(answer.status))\(connectionLine)\r
 
             """
 

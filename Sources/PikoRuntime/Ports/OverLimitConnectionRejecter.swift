@@ -22,7 +22,7 @@ package final class OverLimitConnectionRejecter: ConnectionHandler {
         Self.openCount.add(1, ordering: .relaxed)
         connection.handler = self
 
-        var response = ErrorResponse(status, text)
+        var response = LocalResponse(status, text)
         response.allowedOrigin = "*"
         connection.write(response)
         connection.close()
@@ -38,7 +38,7 @@ package final class OverLimitConnectionRejecter: ConnectionHandler {
 
 extension Connection {
     /// Writes a complete response of this process with `Connection: close`. The caller closes the connection.
-    package func write(_ response: ErrorResponse) {
+    package func write(_ response: LocalResponse) {
         var response = response
         response.date = Array(WallTime.now.httpDate.utf8)
         let writer = HeadWriter()

@@ -241,7 +241,7 @@ package final class TLSStore {
 
     private static let plainAnswer: String = {
         let writer = HeadWriter()
-        ErrorResponse(400, ErrorResponse.speaksTLS).append(to: writer)
+        LocalResponse(400, LocalResponse.speaksTLS).append(to: writer)
         return String(decoding: writer.bytes, as: UTF8.self)
     }()
 }

@@ -38,8 +38,8 @@ private final class FakeAuthenticator: SSOAuthenticator {
     func loginRedirect(
         for head: RequestHead, at site: Site, rejectedCookie cookie: UnsafeRawBufferPointer?, names: LoginHostClassifier
     )
-        -> ErrorResponse?
-    { ErrorResponse(302, "login") }
+        -> LocalResponse?
+    { LocalResponse(status: 302) }
 
     func beginDashboardLogin(_ names: LoginHostClassifier) -> (url: String, verifier: String) { ("", "") }
     func finishDashboardLogin(proof: UnsafeRawBufferPointer) -> [(String, JSONValue)]? { nil }
@@ -119,7 +119,7 @@ private final class Port {
                 switch policies.list.decide(about: request, canWait: false) {
                 case .pass: "pass \(request.user)"
                 case .refuse(let error): "\(error.status) \(error.text)"
-                case .answer(let response): "\(response.status) \(response.text)"
+                case .answer(let response): "\(response.status)" + (response.isError ? " \(response.text)" : "")
                 case .wait: "wait"
                 }
             return Outcome(
@@ -152,7 +152,7 @@ private final class Port {
     @Test("only a browser that opens a page is redirected to the login")
     func redirect() throws {
         let port = try Port()
-        #expect(try port.send("web", page).text == "302 login")
+        #expect(try port.send("web", page).text == "302")
         #expect(try port.send("web").text == unknown)
     }
 

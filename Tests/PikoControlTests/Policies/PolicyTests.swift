@@ -14,7 +14,7 @@ private struct SamplePolicy: Policy {
     func decide(about request: any PolicyInput) -> PolicyDecision {
         let country = request.head.fields.value(named: "x-country")
         guard request.endpoint == "my", country?.elementsEqual("nz".utf8) != true else { return .pass }
-        return .answer(ErrorResponse(403, "country not allowed"))
+        return .answer(LocalResponse(403, "country not allowed"))
     }
 }
 
@@ -48,7 +48,7 @@ private final class ForgetfulPolicy: Policy {
     func decide(about request: any PolicyInput) -> PolicyDecision {
         if let kept = self.request, let head, kept !== request {
             let isEmpty = [kept.head, head].allSatisfy { $0.fields.count == 0 && $0.host == nil }
-            return .answer(ErrorResponse(isEmpty ? 418 : 500, "late"))
+            return .answer(LocalResponse(isEmpty ? 418 : 500, "late"))
         }
         (self.request, head) = (request, request.head)
         return request.lookupResult(Int.self, of: self) == nil ? .pass : .refuse(.notFound)

@@ -197,9 +197,9 @@ import Testing
     }
 
     private static func response(
-        _ status: UInt16, _ text: StaticString, _ edit: (inout ErrorResponse) -> Void
-    ) -> ErrorResponse {
-        var response = ErrorResponse(status, text)
+        _ status: UInt16, _ text: StaticString, _ edit: (inout LocalResponse) -> Void
+    ) -> LocalResponse {
+        var response = LocalResponse(status, text)
         edit(&response)
         return response
     }
@@ -244,7 +244,7 @@ import Testing
                 == "HTTP/1.1 502 Bad Gateway\r\ncontent-type: application/json\r\nx-content-type-options: nosniff\r\n"
                 + "content-length: 35\r\n\r\n{\"error\":\"no available upstreams\"}\n")
         writer.clear()
-        ErrorResponse(400, "malformed host header").append(to: writer)
+        LocalResponse(400, "malformed host header").append(to: writer)
         #expect(
             writer.text
                 == "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nx-content-type-options: nosniff\r\n"
@@ -256,7 +256,7 @@ import Testing
         }.append(to: writer)
         #expect(writer.text.hasSuffix("content-length: 14\r\n\r\n"))
         writer.clear()
-        ErrorResponse(426, "t").append(to: writer)
+        LocalResponse(426, "t").append(to: writer)
         #expect(writer.text.contains("\r\nupgrade: websocket\r\nConnection: Upgrade, close\r\n"))
     }
 
