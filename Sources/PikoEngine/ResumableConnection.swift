@@ -79,8 +79,6 @@ public final class ResumableConnection {
 
     public func cancelMove() { connection.stream.map { cuv_resume_cancel_move($0) } }
 
-    public var hasCarrier: Bool { connection.stream.map { cuv_resume_has_carrier($0) } ?? false }
-
     /// Time since the watched path was last known to work; 0 if no response is missing.
     public var silence: TimeAmount { .milliseconds(connection.stream.map { cuv_resume_silent_ms($0) } ?? 0) }
 

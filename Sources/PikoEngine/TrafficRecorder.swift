@@ -40,12 +40,9 @@ public final class TrafficRecorder: @unchecked Sendable {
         /// The value of the recorder's `changes` when this record last changed.
         public let changed: UInt64
         fileprivate let bytes: (UInt64, UInt64)
-        fileprivate let kept: (UInt32, UInt32)
 
         /// The number of bytes that the connection has carried in this direction.
         public func totalByteCount(_ side: TrafficDirection) -> UInt64 { side == .received ? bytes.0 : bytes.1 }
-        /// The number of bytes that the record holds, counted from the start of this direction.
-        public func keptByteCount(_ side: TrafficDirection) -> Int { Int(side == .received ? kept.0 : kept.1) }
     }
 
     /// Returns nil when out of memory.
@@ -135,7 +132,6 @@ extension TrafficRecorder.ConnectionRecord {
         }
         changed = raw.changed
         bytes = raw.bytes
-        kept = (raw.kept.0, raw.kept.1)
     }
 }
 

@@ -106,9 +106,6 @@ public struct ChildProcess: Sendable {
     /// Kills a child that has its own group, and the processes that it has started.
     public func killGroup() { cuv_signal_send(-id, ProcessSignal.kill.number) }
 
-    /// The status of a child that has ended but was reaped by other code.
-    public static let unknownStatus = Int32(CUV_CHILD_UNKNOWN)
-
     /// Reaps the child if it has ended. Returns its exit status, or 128 plus the signal's number as in shells; nil
     /// while it is running.
     public func collect(waiting: Bool = false) -> Int32? {
