@@ -59,7 +59,15 @@ final class DashboardHandler {
         let hasAddresses = request.query["with"] == "addresses"
         DashboardScopeFilter.resolve(request, on: host) { [self] scope in
             let list = hasAddresses ? problems.list.withAddresses : problems.list
-            let respond = { (json: JSONValue) in completion(.json(hasAddresses ? json.adding(list.addresses) : json)) }
+            // The list is up to a second old, so it lacks a node that has just joined.
+            var addresses = list.addresses
+            for peer in node.cluster.nodes where !peer.proxyAddress.isEmpty {
+                addresses.byID[peer.id] = peer.proxyAddress
+            }
+
+            let respond = { [addresses] (json: JSONValue) in
+                completion(.json(hasAddresses ? json.adding(addresses) : json))
+            }
             guard limit != nil || scope.endpoints != nil else { return respond(JSONValue(list)) }
             let tenants = self.tenants
             builder.run({ JSONValue(list, in: scope, limit: limit ?? .max, tenants: tenants) }, then: respond)
