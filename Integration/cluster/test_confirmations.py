@@ -4,8 +4,10 @@
 
 import json
 import signal
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 import pytest
 from harness import builds, older
@@ -128,6 +130,26 @@ def test_a_ready_node_has_a_change_that_was_confirmed_before_its_start(piko):
     Backend(first.node).add("acme")
     late = Server(piko, "late", first, cluster=gossip("2s"))
     assert Backend(late.node).ask("DELETE", "/tenants/acme")[0] == 200
+
+
+@pytest.mark.linux("needs systemd")
+@pytest.mark.parametrize("seed_responds", [True, False])
+def test_systemctl_start_waits_for_the_join_but_not_for_an_offline_peer(piko, seed_responds):
+    seed, path = piko.server(), piko.directory / "notify"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(path))
+        manager.settimeout(10)
+        seed.signal(signal.SIGSTOP)
+        try:
+            late = piko.server("--cluster.join", seed.gossip, wait=False, env={"NOTIFY_SOCKET": str(path)})
+            started = late.wait_line(lambda line: line["msg"] == "server started")
+            if seed_responds:
+                seed.signal(signal.SIGCONT)
+            assert manager.recv(100).startswith(b"READY=1")
+            # On a busy machine, the join itself can outlast the wait.
+            assert late.ready or time.time() - datetime.fromisoformat(started["ts"]).timestamp() > 1.9
+        finally:
+            seed.signal(signal.SIGCONT)
 
 
 def test_a_change_reaches_a_node_that_has_joined_through_a_peer_meanwhile(piko):

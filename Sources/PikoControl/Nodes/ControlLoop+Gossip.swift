@@ -75,9 +75,7 @@ extension ControlLoop {
             return (peers.missingInCluster, Set(peers.dismissed))
         }
         shell.run {
-            node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
-            node.wakeQueuedRequests(for: nil)
-            for hook in node.hooks.onJoin { hook() }
+            didJoin(node)
         } onFailure: {
             joinFailed(node)
         }
@@ -106,6 +104,13 @@ extension ControlLoop {
         if node.table.wasRestored { node.tenants.didReadTable() }
     }
 
+    private static func didJoin(_ node: ServerNode) {
+        node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
+        node.wakeQueuedRequests(for: nil)
+        for hook in node.hooks.onJoin { hook() }
+        node.mainThread.wake()
+    }
+
     private static func joinFailed(_ node: ServerNode) {
         let failure = JoinFailure(node.configuration.cluster).description
         if node.configuration.cluster.abortIfJoinFails {
@@ -114,9 +119,7 @@ extension ControlLoop {
         } else {
             node.log.named("gossip").warn("no other node found, running alone") { $0.add("error", failure) }
             if node.table.wasRestored { node.tenants.didReadTable() }
-            node.readiness.hasCluster.store(true, ordering: .sequentiallyConsistent)
-            node.wakeQueuedRequests(for: nil)
-            for hook in node.hooks.onJoin { hook() }
+            didJoin(node)
         }
     }
 

@@ -62,6 +62,7 @@ public final class ServerProcess {
                 try ControlLoop(loop: loop, node: node, mainThread: mainThread)
             } start: { control in
                 try start(node, control)
+                awaitJoin(of: node)
             } reload: { control in
                 // Read the key set again even if the configuration is unchanged, because a key may have been revoked.
                 // Do so before the new configuration is applied: a key set that it adds is read anyway.
@@ -71,6 +72,14 @@ public final class ServerProcess {
             } drain: { control in
                 ServerDrain(node: node, control: control, frame: frame, signalledAt: frame.mainThread.beginStop()).run()
             }
+        }
+    }
+
+    /// Delays the notification of systemd, so that what follows `systemctl restart` finds a ready node. The wait is
+    /// short, because all peers may be offline.
+    private func awaitJoin(of node: ServerNode) {
+        _ = mainThread.wait(atMost: .seconds(2)) {
+            node.readiness.hasCluster.load(ordering: .acquiring) || mainThread.signalCount > 0 || mainThread.hasFailed
         }
     }
 
