@@ -17,7 +17,7 @@ from harness.tenants import Backend
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service, reply
-from support.routing import KEY, KEYS
+from support.routing import KEY, KEYS, proof
 
 pytestmark = [
     pytest.mark.usefixtures("own_tokens"),
@@ -56,6 +56,15 @@ def test_a_new_endpoint_and_a_new_route_need_no_gossip_round(piko, service, keys
         eventually(lambda: all(fetch(node.proxy, "web").body == b"hello" for node in nodes))
         connect(piko, "http", others[0], "web/api", api.addr)
         eventually(lambda: all(fetch(node.proxy, "web", "/api").body == b"the api" for node in nodes))
+
+
+def test_a_request_reaches_a_route_that_its_entry_node_does_not_know_yet(piko, service):
+    home, other = start_cluster(piko, 2, *KEYS, "--grace-period", "1s")
+    with Service(reply(body=b"the api")) as api:
+        piko.agent("http", home, "web", service.addr)
+        piko.agent("http", other, "web/api", api.addr)
+        as_entry = [("x-piko-forward", "true"), ("x-piko-node", "entry"), proof(home)]
+        assert fetch(home.proxy, "web", "/api", headers=as_entry).body == b"the api"
 
 
 @pytest.mark.alone

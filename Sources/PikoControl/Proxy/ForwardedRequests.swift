@@ -36,9 +36,22 @@ extension ServerPhases {
             client.request.search.receive(SearchProgress(fieldValue: progress))
         }
 
-        guard head.traits.hasTrail, !isForwarded || RequestBody.isStreamed(head.traits.framing),
-            let list = head.fields.value(of: .xPikoNode)
+        if head.traits.hasTrail, !isForwarded || RequestBody.isStreamed(head.traits.framing) {
+            keepTrail(of: head, from: client)
+        }
+    }
+
+    /// A sender that has not learned of a path route yet sends its requests to the whole endpoint's node. It would
+    /// retry there after each refusal, so this node passes the request on.
+    func allowHopToRoute(of head: RequestHead, from client: ClientConnection, endpoint: String) {
+        guard let registry = server?.node.registry, registry.count(endpoint: client.endpoint) == 0,
+            registry.count(endpoint: endpoint) > 0
         else { return }
+        keepTrail(of: head, from: client)
+    }
+
+    private func keepTrail(of head: RequestHead, from client: ClientConnection) {
+        guard let list = head.fields.value(of: .xPikoNode) else { return }
         if NodeTrail.ends(list, at: client.proxy.settings.nodeID) {
             client.request.localOnly = true
         } else {

@@ -53,6 +53,9 @@ final class ServerPhases: RequestPhases {
         if ReservedPath.mayBeReserved(head.pathAndQuery) { return reserved(head, named, client) }
         client.request.use(ResolvedRequest(head, at: named))
         let site = client.request.resolution.site
+        if client.request.isForwarded, site.endpoint != named.endpoint {
+            allowHopToRoute(of: head, from: client, endpoint: named.endpoint)
+        }
         if opensTunnel(head, client) { return .tunnel }
         if head.traits.method == .connect { return .nowhere(.unsupportedMethod) }
         if site.endpoint.isEmpty { return .nowhere(site.isNamed ? .noUpstreams : .missingEndpoint) }
