@@ -28,6 +28,8 @@ class Link:
     loss: float = 0
     queue_ms: float = 25
     blocks_udp: bool = False
+    # Users have cubic. This machine's default may be bbr, which hides most effects of loss and queues.
+    congestion: str = "cubic"
 
 
 @dataclass
@@ -74,11 +76,10 @@ def connect(stage: Stage, link: Link, node: str, space: str, address: str) -> No
     device = f"to{address}"
     run(node, f"ip link set far name {device}")
     for end, name, own, other in ((node, device, NODE, address), (space, "far", address, NODE)):
-        # Users have cubic. This machine's default may be bbr, which hides most effects of loss and queues.
         run(end, f"ip addr add {own} peer {other} dev {name}", f"ip link set {name} txqueuelen 5000 up",
-            "ip link set lo up", f"ip route replace {other} dev {name} congctl cubic",
+            "ip link set lo up", f"ip route replace {other} dev {name} congctl {link.congestion}",
             "ip route replace local 127.0.0.1 dev lo table local congctl cubic")
-    run(space, "ip route add default dev far congctl cubic")
+    run(space, f"ip route add default dev far congctl {link.congestion}")
 
 
 @contextmanager

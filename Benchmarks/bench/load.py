@@ -33,7 +33,7 @@ def wrk(url, connections, seconds, host, threads=1, script=None, headers=()):
 
 
 def h2load(url, connections, streams, seconds, host):
-    """Requests over HTTP/2 without TLS, `streams` at once on each connection. Returns what wrk() returns."""
+    """Requests over HTTP/2, `streams` at once on each connection. Returns what wrk() returns."""
     command = ["h2load", "-c", str(connections), "-m", str(streams), "-D", str(seconds), "-H", f":authority: {host}"]
     text = _run(command + [url], seconds + 30)
     total, failed = re.search(r"requests: .* (\d+) succeeded, (\d+) failed", text).groups()

@@ -8,12 +8,15 @@ import os
 import re
 import subprocess
 
-HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", "", "Piko 0.9"]
-PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline", "Piko 0.9"]
+HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", ""]
+PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline"]
+RIVAL_HEADINGS = ["workload", "piko", "Piko 0.9", "frp", "chisel"]
 MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
 NETWORK = "Over an emulated WAN link"
 COMPRESSION = "Compression"
 PRODUCTION = "On the production path"
+BULK = "Bulk transfers"
+RIVALS = "Beside other tunnels"
 DEFAULTS = "With the default settings"
 OTHERS = "CPU, memory and UDP"
 
@@ -24,6 +27,10 @@ def section_of(row):
         return COMPRESSION
     if row.startswith("production-"):
         return PRODUCTION
+    if row.startswith("bulk-"):
+        return BULK
+    if row.startswith("rivals-"):
+        return RIVALS
     if row.startswith("scale"):
         return None
     sections = {"wan-lanes": None, "defaults": DEFAULTS}
@@ -39,6 +46,12 @@ def markdown(headings, rows):
     return "\n".join("| " + " | ".join(cells) + " |" for cells in lines)
 
 
+def rival_table(rows):
+    """Omits the columns of the tunnels that were not measured."""
+    headings, *rows = zip(*(column for column in zip(RIVAL_HEADINGS, *rows) if any(column[1:])))
+    return markdown(headings, rows)
+
+
 def write(path, section, figures, plan):
     """Replaces a section's table and the lines on how it was measured."""
     noise = max((figure.noise for figure in figures), default=0)
@@ -49,8 +62,8 @@ def write(path, section, figures, plan):
         commit=commit(),
         noise=f"Other processes used up to {noise:.0%} of the CPU during a round." if noise > 0.03 else "",
     ).strip()
-    columns = len(PAGE_HEADINGS) - (section != OTHERS)
-    rows = markdown(PAGE_HEADINGS[:columns], [figure.page_cells()[:columns] for figure in figures])
+    rows = [figure.page_cells() for figure in figures]
+    rows = rival_table(rows) if section == RIVALS else markdown(PAGE_HEADINGS, rows)
     with open(path, encoding="utf-8") as file:
         before, heading, rest = file.read().partition(f"\n## {section}\n")
     rest = re.sub(r"^Measured (.+\n)+\n(\|.*\n)+", lambda _: f"{measured}\n\n{rows}\n", rest, count=1, flags=re.MULTILINE)

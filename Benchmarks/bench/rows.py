@@ -11,10 +11,11 @@ import time
 import urllib.error
 import urllib.request
 
-from . import load, loss_rows, production_rows, scale_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows
+from . import (bulk_rows, load, loss_rows, production_rows, rival_rows, scale_rows, sdk_rows, storm_rows, tls_rows,
+               udp_rows, wan_rows)
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
-from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, haproxy_chain, http_service, nginx_chain,
+from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, http_service, nginx_chain,
                        nginx_grpc_chain, nginx_http2_chain, nginx_logging_chain, piko, piko_default_chain,
                        piko_grpc_chain, piko_guarded_chain, piko_http_chain, piko_server, piko_tcp_chain,
                        piko_two_node_chain, server_ports, tcp_service, token)
@@ -119,19 +120,19 @@ def small(plan):
     work = "12-byte responses, 32 connections: "
     return [
         fill(
-            Figure("small", work + "CPU per request", "µs", 0.72, True, original="12 to 13 ×"),
+            Figure("small", work + "CPU per request", "µs", 0.72, True),
             samples,
             cpu_per_request,
             "nginx",
         ),
         fill(
-            Figure("small", work + "throughput", "/s", 0.8, False, original="0.11 ×"),
+            Figure("small", work + "throughput", "/s", 0.8, False),
             samples,
             requests_per_second,
             "nginx",
         ),
         fill(
-            Figure("small", work + "latency, p99", "µs", 1, True, original="9 ×"),
+            Figure("small", work + "latency, p99", "µs", 1, True),
             samples,
             lambda one: one["p99"] * 1e6,
             "nginx",
@@ -181,37 +182,28 @@ def nodes(plan):
 
 def latency(plan):
     samples = http_row(plan, "/", 1)
-    figure = Figure("latency", "12-byte responses, 1 connection: latency, p50", "µs", 1.15, True, original="4 ×")
+    figure = Figure("latency", "12-byte responses, 1 connection: latency, p50", "µs", 1.15, True)
     cost = Figure("latency", "12-byte responses, 1 connection: CPU per request", "µs", 1.25, True)
     tail = Figure("latency", "12-byte responses, 1 connection: latency, p99", "µs", 1.5, True)
     return [fill(figure, samples, lambda one: one["p50"] * 1e6, "nginx"),
             fill(tail, samples, lambda one: one["p99"] * 1e6, "nginx"), fill(cost, samples, cpu_per_request, "nginx")]
 
 
-def large(plan):
-    figure = Figure("large", "1 MiB responses, 4 connections: CPU per request", "µs", 1.7, True, original="2.9 ×")
-    return [fill(figure, http_row(plan, "/1m", 4), cpu_per_request, "nginx")]
-
-
 def http2(plan):
-    """Clients with HTTP/2: 32 connections with 10 streams each, and large responses."""
-    figures = []
-    for path, connections, streams, work, limit in (("/", 32, 10, "12-byte", 1.1), ("/1m", 4, 4, "1 MiB", 2.3)):
-        with Stage() as stage:
-            chains = plan.chains(stage, http_service(stage), nginx_http2_chain, piko_http_chain)
+    """Clients with HTTP/2: 32 connections with 10 streams each."""
+    with Stage() as stage:
+        chains = plan.chains(stage, http_service(stage), nginx_http2_chain, piko_http_chain)
 
-            def measure(chain, seconds=plan.seconds, path=path, connections=connections, streams=streams):
-                url = f"http://127.0.0.1:{chain.port}{path}"
-                return load.h2load(url, connections, streams, seconds, HOST)
+        def measure(chain, seconds=plan.seconds):
+            return load.h2load(f"http://127.0.0.1:{chain.port}/", 32, 10, seconds, HOST)
 
-            for chain in chains:
-                if chain.name == "piko":  # This port of nginx speaks HTTP/2 only.
-                    wait_answer(stage, chain.port)
-                measure(chain, 1)
-            title = f"HTTP/2, {work} responses, {connections} connections × {streams} streams: CPU per request"
-            figure = Figure("http2", title, "µs", limit, True)
-            figures.append(fill(figure, alternate(plan, stage, chains, measure), cpu_per_request, "nginx"))
-    return figures
+        for chain in chains:
+            if chain.name == "piko":  # This port of nginx speaks HTTP/2 only.
+                wait_answer(stage, chain.port)
+            measure(chain, 1)
+        title = "HTTP/2, 12-byte responses, 32 connections × 10 streams: CPU per request"
+        figure = Figure("http2", title, "µs", 1.1, True)
+        return [fill(figure, alternate(plan, stage, chains, measure), cpu_per_request, "nginx")]
 
 
 def grpc(plan):
@@ -226,19 +218,6 @@ def grpc(plan):
             measure(chain, 1)
         figure = Figure("grpc", "gRPC, unary calls, 1 connection: latency, p50", "µs", 1.1, True)
         return [fill(figure, alternate(plan, stage, chains, measure), lambda one: one["p50"] * 1e6, "nginx")]
-
-
-def tcp(plan):
-    figures = []
-    with Stage() as stage:
-        chains = plan.chains(stage, tcp_service(stage), haproxy_chain, piko_tcp_chain)
-        for reverse, direction, original in ((False, "upload", "7.6 ×"), (True, "download", "3.6 ×")):
-            for chain in chains:
-                wait_stream(stage, chain.port, reverse)
-            samples = alternate(plan, stage, chains, lambda chain, r=reverse: load.iperf3(chain.port, plan.seconds, r))
-            figure = Figure("tcp", f"TCP {direction}: CPU per GiB", "s", 1.85, True, original=original)
-            figures.append(fill(figure, samples, cpu_per_gib, "haproxy"))
-    return figures
 
 
 def wait_stream(stage, port, reverse, seconds=20):
@@ -263,9 +242,8 @@ def delay(plan):
             100,
             False,
             compares=False,
-            original=original,
         )
-        for way, original in (("upload", "2.4 MB/s"), ("download", "4.9 MB/s"))
+        for way in ("upload", "download")
     ]
     if plan.yardsticks_only:
         return figures
@@ -285,10 +263,11 @@ def resume(plan):
         return figures
     for relay, quantity, unit, limit, work in (
         (None, cpu_per_gib, "s", 1.05, "CPU per GiB"),
-        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.97, "throughput at 50 ms RTT"),
+        (delay_relay, lambda one: one["bytes"] / one["seconds"] / 1e6, "MB/s", 0.97, "throughput"),
     ):
         with Stage() as stage:
             service = tcp_service(stage)
+            distance = f" at {ROUND_TRIP_MS} ms RTT" if relay else ""
             through = relay and (lambda upstream: delay_relay(stage, upstream))
             chains = [piko_tcp_chain(stage, service, through, "plain", ["--connect.resume", "0"]),
                       piko_tcp_chain(stage, service, through, "resumable")]
@@ -297,8 +276,8 @@ def resume(plan):
                     wait_stream(stage, chain.port, reverse)
                 samples = alternate(
                     plan, stage, chains, lambda one, r=reverse: load.iperf3(one.port, 2 * plan.seconds, r))
-                figure = Figure("resume", f"TCP {direction}, with vs. without session resumption: {work}", unit,
-                                limit, relay is None)
+                figure = Figure("resume", f"TCP {direction}{distance}, with vs. without session resumption: {work}",
+                                unit, limit, relay is None)
                 figures.append(fill(figure, samples, quantity, "plain"))
     return figures
 
@@ -334,9 +313,8 @@ def idle(plan):
             limit,
             True,
             compares=False,
-            original=original,
         )
-        for side, limit, original in (("server", 6.5, "35 to 39 KiB"), ("agent", 8, "48 KiB"))
+        for side, limit in (("server", 6.5), ("agent", 8))
     ]
     if plan.yardsticks_only:
         return figures
@@ -413,7 +391,7 @@ def two_tunnels(stage, service, count):
 
 def start(plan):
     figure = Figure(
-        "start", "server startup: time until the first response", "ms", 15, True, compares=False, original="14 ms"
+        "start", "server startup: time until the first response", "ms", 15, True, compares=False
     )
     if plan.yardsticks_only:
         return [figure]
@@ -447,15 +425,11 @@ def tls_small(plan):
     return [fill(tls_rows.small_figure(), tls_rows.requests(plan, alternate, "/", 32), cpu_per_request, "nginx")]
 
 
-def tls_big(plan):
-    return [fill(tls_rows.big_figure(), tls_rows.requests(plan, alternate, "/1m", 4), cpu_per_request, "nginx")]
-
-
 def handshakes(plan):
-    rate, capacity = tls_rows.handshake_figures()
+    rate, cost = tls_rows.handshake_figures()
     samples = tls_rows.handshakes(plan, alternate)
     return [fill(rate, samples, requests_per_second, "nginx"),
-            fill(capacity, samples, lambda one: one["requests"] / one["cpu"], "nginx")]
+            fill(cost, samples, cpu_per_request, "nginx")]
 
 
 def pieces(plan):
@@ -495,15 +469,15 @@ def udp(plan):
 ROWS = {
     **wan_rows.ROWS,
     **production_rows.rows(alternate, fill),
+    **bulk_rows.rows(alternate, fill),
+    **rival_rows.ROWS,
     "defaults": defaults,
     "small": small,
     "tokens": tokens,
     "nodes": nodes,
     "latency": latency,
-    "large": large,
     "http2": http2,
     "grpc": grpc,
-    "tcp": tcp,
     "delay": delay,
     "resume": resume,
     "idle": idle,
@@ -513,7 +487,6 @@ ROWS = {
     "udp-sessions": udp_rows.sessions,
     "udp-loss": loss_rows.udp_loss,
     "tls-small": tls_small,
-    "tls-big": tls_big,
     "handshakes": handshakes,
     "storm": storm_rows.storm,
     "pieces": pieces,

@@ -52,19 +52,19 @@ def identity(stage, addresses=("127.0.0.1",)):
     return cert, key
 
 
-def nginx_hop(stage, name, to, scheme, logs=False):
+def nginx_hop(stage, name, to, scheme, logs=False, http2=False):
     cert, key = stage.path("cert.pem"), stage.path("key.pem")
     (port,) = free_ports(1)
-    http = SHIELD.format(cert=cert, key=key, to=to, port=port, scheme=scheme)
+    http = SHIELD.format(cert=cert, key=key, to=to, port=f"{port}{' http2' * http2}", scheme=scheme)
     if logs:
         http = http.replace("location / {", ACCESS_LOG.format(path=stage.path(name)) + " location / {")
     return nginx(stage, name, http, port), port
 
 
-def nginx_tls_chain(stage, service):
+def nginx_tls_chain(stage, service, http2=False):
     """nginx -> nginx -> service, TLS on the first two legs."""
     second, back = nginx_hop(stage, "nginx-back", service, "http")
-    first, front = nginx_hop(stage, "nginx-front", back, "https")
+    first, front = nginx_hop(stage, "nginx-front", back, "https", http2=http2)
     return Chain("nginx", front, [first, second])
 
 

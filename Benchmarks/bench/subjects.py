@@ -65,12 +65,12 @@ HOP = """
 # Batched, as piko's access log is.
 ACCESS_LOG = "access_log {path}.access combined buffer=64k flush=1s;"
 
-# The buffer is as large as a read of piko.
+# The buffer is as large as piko's largest read.
 HAPROXY = """
 global
     nbthread 1
     maxconn 4096
-    tune.bufsize 131072
+    tune.bufsize 262144
 defaults
     mode tcp
     timeout connect 5s
@@ -157,12 +157,14 @@ def nginx_grpc_chain(stage, service):
     return Chain("nginx", front, [first, second])
 
 
-def haproxy_chain(stage, service):
-    """HAProxy → HAProxy → HAProxy → service, all as plain TCP."""
+def haproxy_chain(stage, service, cert=None):
+    """HAProxy → HAProxy → HAProxy → service. With a certificate, the connections between the three have TLS."""
     hops, to = [], service
     for number in (3, 2, 1):
         (port,) = free_ports(1)
-        config = stage.write(f"haproxy{number}.cfg", HAPROXY.format(port=port, to=to))
+        accepts = f" ssl crt {cert}" if cert and number > 1 else ""
+        dials = f" ssl verify required ca-file {cert}" if cert and number < 3 else ""
+        config = stage.write(f"haproxy{number}.cfg", HAPROXY.format(port=f"{port}{accepts}", to=f"{to}{dials}"))
         hops.append(stage.start(f"haproxy{number}", "haproxy", "-db", "-q", "-f", config))
         stage.wait_port(port)
         to = port

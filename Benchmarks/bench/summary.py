@@ -9,7 +9,7 @@ import re
 from typing import NamedTuple
 
 from .process import BenchError
-from .report import COMPRESSION, NETWORK, OTHERS, PRODUCTION
+from .report import BULK, COMPRESSION, NETWORK, OTHERS, PRODUCTION, RIVALS
 
 CHART = "../images/benchmarks.svg"
 HEADINGS = "| workload | baseline | piko | piko ÷ baseline |\n| --- | --- | --- | --- |\n"
@@ -25,11 +25,27 @@ class Choice(NamedTuple):
 
 # Each is a cost, so that lower is better in all rows. The README repeats some of them.
 CHOICES = [
+    Choice("CPU per small HTTP request, vs. the best other tunnel", RIVALS,
+           "12-byte responses, 32 connections: CPU per request"),
+    Choice("CPU per database query, vs. the best other tunnel", RIVALS,
+           "`pgbench -S -c 16` through a forward: CPU per query"),
+    Choice("CPU per GiB of a TCP download, vs. the best other tunnel", RIVALS,
+           "download through a forward: CPU per GiB"),
+    Choice("memory per open session, vs. the best other tunnel", RIVALS,
+           "500 open sessions: memory per session, all processes"),
+    Choice("time of a download with 1 % loss, vs. the best other tunnel", RIVALS,
+           "1 % loss, an HTTP download, CUBIC: time per MB"),
+    Choice("the same with `congestion_control: bbr` in piko", RIVALS,
+           "1 % loss, an HTTP download, CUBIC; piko with `congestion_control: bbr`: time per MB"),
     Choice("CPU per small HTTP request, vs. two nginx", OTHERS, "12-byte responses, 32 connections: CPU per request"),
     Choice("CPU per request in a cluster with TLS, tokens and logs, vs. three nginx", PRODUCTION,
            "12-byte responses, 32 connections, vs. three nginx with TLS and logs: CPU per request"),
-    Choice("CPU per 1 MiB response, vs. two nginx", OTHERS, "1 MiB responses, 4 connections: CPU per request"),
-    Choice("CPU per GiB of a TCP download, vs. three HAProxy", OTHERS, "TCP download: CPU per GiB"),
+    Choice("CPU per 1 MiB response with TLS, vs. two nginx", BULK,
+           "1 MiB responses, HTTP/1.1 with TLS, vs. two nginx: CPU per request"),
+    Choice("CPU per GiB of a TCP download with TLS, vs. three HAProxy", BULK,
+           "TCP download with TLS, vs. three HAProxy: CPU per GiB"),
+    Choice("CPU per GiB of a TCP download without TLS, vs. three HAProxy", BULK,
+           "TCP download, vs. three HAProxy: CPU per GiB"),
     Choice("CPU per new database connection, vs. an SSH jump host", PRODUCTION,
            "new connections, 4 clients, vs. ssh: CPU per connection"),
     Choice("latency beside 8 downloads with 1 % loss, vs. a direct connection", NETWORK,
@@ -49,16 +65,26 @@ def write(page: pathlib.Path) -> None:
     rows = [(choice, recorded(text, choice)) for choice in CHOICES]
     table = "".join(f"| {choice.title} | {' | '.join(cells)} |\n" for choice, cells in rows)
     page.write_text(re.sub(r"^(\|.*\n)+", lambda _: HEADINGS + table, text, count=1, flags=re.MULTILINE))
-    (page.parent / CHART).write_text(chart([(choice, float(cells[2].split()[0])) for choice, cells in rows]))
+    (page.parent / CHART).write_text(chart([(choice, number(cells[2])) for choice, cells in rows]))
 
 
 def recorded(text: str, choice: Choice) -> list[str]:
     """The baseline, piko's median and their ratio."""
     section = text.partition(f"\n## {choice.section}\n")[2].partition("\n## ")[0]
-    row = re.search(rf"^\| {re.escape(choice.workload)} \| (.+?) \| (.+?)(?: \(.*?\))? \| (\S+ ×) \|", section, re.MULTILINE)
+    row = re.search(rf"^\| {re.escape(choice.workload)} \| (.+) \|$", section, re.MULTILINE)
     if not row:
         raise BenchError(f'the summary needs the row "{choice.workload}" below "{choice.section}"')
-    return list(row.groups())
+
+    cells = [cell.partition(" (")[0] for cell in row[1].split(" | ")]
+    if choice.section != RIVALS:
+        return cells
+    ours, *others = cells
+    best = min(filter(None, others), key=number)
+    return [best, ours, f"{number(ours) / number(best):.2f} ×"]
+
+
+def number(cell: str) -> float:
+    return float(cell.split()[0].replace(",", ""))
 
 
 def chart(ratios: list[tuple[Choice, float]]) -> str:
@@ -74,8 +100,8 @@ def chart(ratios: list[tuple[Choice, float]]) -> str:
         '<text x="12" y="24" font-weight="bold">piko ÷ baseline. Shorter is better.</text>',
         f'<text x="{baseline}" y="{TOP - 8}" text-anchor="middle">baseline</text>',
     ]
-    for number, (title, score) in enumerate(scores):
-        top = TOP + ROW_HEIGHT * number
+    for index, (title, score) in enumerate(scores):
+        top = TOP + ROW_HEIGHT * index
         parts += [
             f'<text x="{LABEL_WIDTH - 10}" y="{top + 16}" text-anchor="end">{html.escape(title)}</text>',
             f'<rect x="{LABEL_WIDTH}" y="{top + 3}" width="{round(score * scale)}" height="18" fill="#3b76b8"/>',

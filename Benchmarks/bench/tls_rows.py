@@ -68,10 +68,7 @@ def small_figure():
     return Figure("tls-small", "12-byte responses over TLS, 32 connections: CPU per request", "µs", 1.3, True)
 
 
-def big_figure():
-    return Figure("tls-big", "1 MiB responses over TLS, 4 connections: CPU per request", "µs", 1.3, True)
-
-
 def handshake_figures():
-    return (Figure("handshakes", f"full TLS handshakes (ECDSA P-256), {CLIENTS} clients", "/s", 0.9, False),
-            Figure("handshakes", "full TLS handshakes per CPU second", "/s", 0.9, False))
+    work = f"full TLS handshakes (ECDSA P-256), {CLIENTS} clients: "
+    return (Figure("handshakes", work + "handshakes", "/s", 0.9, False),
+            Figure("handshakes", work + "CPU per handshake", "µs", 1.1, True))
