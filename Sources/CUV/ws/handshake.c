@@ -5,6 +5,7 @@
 
 #include <errno.h>
 #include <openssl/evp.h>
+#include <pthread.h>
 #include <string.h>
 #include <sys/random.h>
 #include <unistd.h>
@@ -28,6 +29,10 @@ int cuv_ws_make_key(char out[CUV_WS_KEY_SIZE + 1]) {
     return 0;
 }
 
+// With EVP_sha1(), OpenSSL would look up the algorithm for each digest, which costs more than the digest.
+static EVP_MD *sha1;
+static void fetch_sha1(void) { sha1 = EVP_MD_fetch(NULL, "SHA1", NULL); }
+
 int cuv_ws_accept_for(const uint8_t *key, size_t count, char out[CUV_WS_ACCEPT_SIZE + 1]) {
     uint8_t text[128];
     const size_t guid = sizeof accept_guid - 1;
@@ -36,7 +41,9 @@ int cuv_ws_accept_for(const uint8_t *key, size_t count, char out[CUV_WS_ACCEPT_S
     memcpy(text + count, accept_guid, guid);
     uint8_t digest[EVP_MAX_MD_SIZE];
     unsigned int length = 0;
-    if (!EVP_Digest(text, count + guid, digest, &length, EVP_sha1(), NULL)) return CUV_E_PROTOCOL;
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, fetch_sha1);
+    if (!sha1 || !EVP_Digest(text, count + guid, digest, &length, sha1, NULL)) return CUV_E_PROTOCOL;
     EVP_EncodeBlock((unsigned char *)out, digest, (int)length);
     return 0;
 }
