@@ -52,6 +52,7 @@ static inline void xor_many(uint8_t *to, const uint8_t *from, size_t count, uint
     store_word(to + count - 8, last);
 }
 
+__attribute__((always_inline))
 static inline void xor_all(uint8_t *to, const uint8_t *from, size_t count, uint32_t mask, size_t phase) {
     // Stores that cross cache lines take twice as long, so a long run first advances to the start of a line.
     if (count >= LONG_RUN) {
