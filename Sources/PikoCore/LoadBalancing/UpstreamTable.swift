@@ -202,8 +202,14 @@ public struct UpstreamTable: Sendable {
         let filter = Self.narrow(filter, tunnels, excluding: [])
         let admitted = tunnels.lazy.filter { filter.admits($0.service) }
         let best = unfitCount == 0 ? .healthy : admitted.map { $0.fitness(for: filter.target) }.min()
-        let fit = admitted.filter { $0.fitness(for: filter.target) == best }
-        return fit.prefix(LoopList.longest).map(\.id.loop)
+
+        // Each session of a forward gets here, and chained lazy sequences instantiate their types at run time.
+        var loops: [Int] = []
+        for tunnel in tunnels where filter.admits(tunnel.service) && tunnel.fitness(for: filter.target) == best {
+            loops.append(tunnel.id.loop)
+            if loops.count == LoopList.longest { break }
+        }
+        return loops
     }
 
     /// The rank of the tunnels that `select` chooses from; nil if there is none.
