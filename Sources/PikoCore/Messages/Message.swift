@@ -20,11 +20,12 @@ package struct Message: Sendable {
 
     package var sentence: String { markdown.filter { $0 != "`" } }
 
-    private static let unclearLog: [Message] = log.filter(\.isUnclear)
+    /// By the length of their texts, because each log line is looked up.
+    private static let unclearLog = Dictionary(grouping: log.filter(\.isUnclear)) { $0.text.utf8.count }
 
     /// Returns the entry of a log message whose JSON line needs a description.
     package static func unclear(logged message: UnsafeRawBufferPointer) -> Message? {
-        unclearLog.first { $0.text.utf8.count == message.count && $0.text.utf8.elementsEqual(message) }
+        unclearLog[message.count]?.first { $0.text.utf8.elementsEqual(message) }
     }
 
     /// Returns an error text of the admin API in the terms of the manual.
