@@ -128,7 +128,8 @@ def test_tenant_add_prints_a_command_that_connects_the_customers_agent(piko, ser
     add = ["server", "tenant", "add", "acme", "--server.url", node.admin_url, "--server.token", admin]
     assert "piko agent" not in piko.run(*add).log
     assert "piko agent" not in in_terminal(*add), "`kubectl exec -it … > FILE` would save it with the token"
-    assert "piko agent" in in_terminal(*add, script='"$@"; true')
+    assert "piko agent" not in in_terminal(*add, script='SUDO_USER=ann "$@"; true'), "as would `ssh -t HOST sudo …`"
+    assert "piko agent" in in_terminal(*add, script='unset SUDO_USER; "$@"; true')
 
     shown = in_terminal(*add, script=f'"$@" > {tmp_path}/acme.token')
     words = shlex.split(shown.splitlines()[-1].replace("SERVER", "127.0.0.1").replace(" 3000 ", f" {service.addr} "))

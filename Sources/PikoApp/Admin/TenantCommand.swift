@@ -45,8 +45,9 @@ struct TenantCommand: Command {
 
         private func printAgentCommand(for query: TenantAdminRequest) {
             // `ssh -t` and `kubectl exec -it` start a command as the leader of a session, and merge both outputs. The
-            // lines would end up in the user's token file.
-            let mayBeMerged = OpenFile.standardOutput.isTerminal && ThisProcess.isSessionLeader
+            // lines would end up in the user's token file. Behind sudo, such a start cannot be detected.
+            let hasSudo = ConfigurationVariables.environmentValue(of: "SUDO_USER") != nil
+            let mayBeMerged = OpenFile.standardOutput.isTerminal && (ThisProcess.isSessionLeader || hasSudo)
             guard OpenFile.standardError.isTerminal, !mayBeMerged else { return }
 
             let port = (try? query.send("GET", path: "/status/overview?limit=0"))?["connect"]?["agents"]
