@@ -99,7 +99,8 @@ def test_people_get_the_level_and_the_address_of_a_node_and_scripts_get_the_old_
         assert f"critical: {sentence}" in in_terminal(*words)
         assert "now: The node ss2gqgo is unreachable." in piko.run(*words).out
     assert json.loads(in_terminal(*words, "-o", "json")) == problems(node)
-    assert node.wait_line(lambda line: line["msg"] == "new problem")["nodes"] == f"ss2gqgo is at {peer.proxy}"
+    logged = node.wait_line(lambda line: line.get("problem") == "The node ss2gqgo is unreachable.")
+    assert logged["nodes"] == f"ss2gqgo is at {peer.proxy}"
 
     browser.get(node.admin_url)
     Page(browser).find("summary", sentence)
