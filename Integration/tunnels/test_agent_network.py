@@ -13,6 +13,7 @@ from datetime import datetime
 import pytest
 
 from cluster.place import run
+from harness.durations import timed
 from harness.process import PikoProcess
 from harness.usage import eventually
 from peer.client import fetch
@@ -55,7 +56,8 @@ def test_a_connection_survives_a_network_outage(piko, place, seconds):
 
 
 @pytest.mark.plain("the certificate has another name than the server's")
-def test_an_ipv6_address_that_swallows_packets_delays_an_agent_by_less_than_half_a_second(piko, place):
+@timed(0.5)
+def test_an_ipv6_address_that_swallows_packets_delays_an_agent_by_less_than_half_a_second(piko, place, limit):
     """The server's name has that address and one of IPv4 (RFC 8305)."""
     name, node = place.names[0], piko.server(host=place.HUB)
     run("ip", "-n", name, "addr", "add", "2001:db8:77::2/64", "dev", "f0-node", "nodad")
@@ -71,7 +73,7 @@ def test_an_ipv6_address_that_swallows_packets_delays_an_agent_by_less_than_half
         connected = started.wait_line(lambda line: line["msg"] == "connected to server")
         began = started.wait_line(lambda line: line["msg"] == "agent started")
         took = when(connected) - when(began)
-        assert 0.2 < took < 0.5, took
+        assert 0.2 < took < limit, took
     finally:
         shutil.rmtree(directory)
 
