@@ -82,6 +82,7 @@ class Wire:
         self.received = bytearray()
         self.keep = keep
         self.how = None
+        self.is_reset = False
         # Whether to add header lines to requests. Off for frames, whose lengths would be wrong, and for servers.
         self.dresses = True
 
@@ -150,6 +151,7 @@ class Wire:
 
     def reset(self):
         """Closes with a TCP reset."""
+        self.is_reset = True
         self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         # A thread that is still reading would keep the socket open, so that no reset is sent. This wakes the thread
         # without sending anything.
@@ -167,7 +169,9 @@ class Wire:
             pass
 
     def close(self):
-        self.wake()
+        # The thread that `reset` has woken must not send a FIN ahead of the reset.
+        if not self.is_reset:
+            self.wake()
         self.sock.close()
 
     def __enter__(self):
