@@ -266,7 +266,7 @@ class Sites:
 def test_sessions_avoid_the_agent_whose_target_drops_packets_and_return_to_it(piko, nodes):
     with contextlib.ExitStack() as stack:
         sites = Sites(stack, piko, nodes)
-        for _ in range(2):
+        for is_repeat in (False, True):
             assert sites.greeting(sites.database) == b"primary"
             drop_packets(sites.socket)
             assert sites.greeting(sites.database) == b"standby"
@@ -280,7 +280,9 @@ def test_sessions_avoid_the_agent_whose_target_drops_packets_and_return_to_it(pi
 
             sites.socket.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
             eventually(lambda: sites.greeting(sites.database) == b"primary")
-            eventually(lambda: sites.database not in sites.problems())
+            # A problem that has returned stays listed for 30 s, so that it does not flap.
+            if not is_repeat:
+                eventually(lambda: sites.database not in sites.problems())
 
 
 @pytest.mark.namespaces
