@@ -33,6 +33,8 @@ struct Gossip: Sendable {
         static let joinsWithoutPull = 5
         static let dials = 3
         static let dialTime: TimeAmount = .seconds(11)
+        /// The size of a key with a part of a node's report, in bytes.
+        static let largeEntry = 700
         static let pullsPerSecond: UInt64 = 200
         /// A node that lacks more keys than this fetches them over TCP, but not more often than this.
         static let lag: UInt64 = 1_000

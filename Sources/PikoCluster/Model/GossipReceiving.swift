@@ -24,7 +24,9 @@ extension Gossip {
             receive(digest: entries, from: peer, isRequest: isRequest, limit: isSealed ? .max : answerLimit(peer, size))
         case .delta(let peer, let nodes):
             guard isAnother(peer, source), isAccepted(peer, source) else { return }
-            receive(delta: nodes, from: peer, isLarge: size > settings.maxPacketSize / 2)
+            // The sender may have had no room for its next key.
+            let room = max(settings.maxPacketSize / 2, Limit.largeEntry)
+            receive(delta: nodes, from: peer, isLarge: size + room > settings.maxPacketSize)
         case .join, .leave:
             reject(.malformed, source)
         }

@@ -32,6 +32,15 @@ import Testing
         }
     }
 
+    @Test(arguments: 0..<12) func aRouteBehindAPartOfAReportNeedsNoRound(earlierKeys: Int) {
+        var cluster = makeCluster()
+        for number in 0..<earlierKeys { cluster.hand(0, .departure(endpoint: "old\(number)", "exited")) }
+        cluster.hand(0, .facts(GossipFragments.split(String(repeating: "x", count: 1_200), stamp: 1_800_000_000_000)))
+        connect("web", to: &cluster)
+        cluster.run(10)
+        #expect(SimulatedCluster.isConverged(cluster))
+    }
+
     @Test func aStormIsLeftToOrdinaryGossipAndAnnouncementsResumeAfterIt() {
         var cluster = makeCluster()
         var quiet = cluster
