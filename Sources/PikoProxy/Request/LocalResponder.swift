@@ -55,6 +55,10 @@ struct LocalResponder {
         if error == .lost, request.isForwarded || request.search.mayHaveDeliveredEarlyBytes {
             response.lines += "x-piko-lost: 1\r\n"
         }
+        if kind == .nodeStream, response.isRefusal || error == .lost {
+            // A session reaches only the tunnels of one loop.
+            response.loops = proxy.phases.loops(for: request).filter { $0 != proxy.index }
+        }
         // The engine turns this response into HTTP_1_1_REQUIRED.
         if error == .http1Required { response.upgrade = "HTTP/1.1" }
 
@@ -80,10 +84,6 @@ struct LocalResponder {
             response.lines += "cache-control: private\r\n"
         }
         if response.allowedOrigin.isEmpty { response.allowedOrigin = request.origin }
-        if response.isRefusal, kind == .nodeStream {
-            // The session may have sent the request to the wrong loop.
-            response.loops = proxy.phases.loops(for: request).filter { $0 != proxy.index }
-        }
         request.record.isRefusal = response.isRefusal
         request.record.status = response.status
         request.record.failure = response.status >= 400 ? response.text : nil

@@ -165,15 +165,14 @@ package struct UpstreamLeg {
         if response.status == 417, request.logsIn, !request.expectsContinue, understandsExpectation {
             return .refused(bytes, count: count, .loginUnsupported)
         }
-        if isNode { learnLoops(of: endpoint, proxy.responseHead) }
+        let isLost =
+            response.status == 502 && isNode && cause(in: proxy.responseHead) == .closed
+            && proxy.responseHead.fields.value(named: "x-piko-lost") != nil
+        if isNode { learnLoops(of: endpoint, proxy.responseHead, isLost: isLost) }
         if response.isRefused, let error = refusal(cause(in: proxy.responseHead)) {
             return .refused(bytes, count: count, error)
         }
-        if response.status == 502, isNode, cause(in: proxy.responseHead) == .closed,
-            proxy.responseHead.fields.value(named: "x-piko-lost") != nil
-        {
-            return .refused(bytes, count: count, .lost)
-        }
+        if isLost { return .refused(bytes, count: count, .lost) }
         if response.isInterim, isNode, proxy.responseHead.fields.value(of: .xPikoSilence) != nil {
             return .silent(bytes, count: count)
         }
@@ -216,14 +215,14 @@ package struct UpstreamLeg {
         return error
     }
 
-    /// Remembers which loops of the node have the endpoint's tunnels. If a session's refusal names other loops, only
-    /// this loop of the node was wrong, not the node itself.
-    private mutating func learnLoops(of endpoint: String, _ head: ResponseHead) {
+    /// Remembers which loops of the node have the endpoint's tunnels. If a session's refusal or loss names other
+    /// loops, only this loop of the node has failed, not the node itself.
+    private mutating func learnLoops(of endpoint: String, _ head: ResponseHead, isLost: Bool) {
         guard let routes = pool?.routes else { return }
         let loops = head.fields.value(of: .xPikoLoops).flatMap(LoopList.read)
         if let loops { routes.learn(endpoint, loops: loops) }
         if loops != nil, response.isUpgrade { routes.carriesTCP = true }
-        guard isShared, response.isRefused else { return }
+        guard isShared, response.isRefused || isLost else { return }
         if loops == nil { routes.forget(endpoint) } else { isStale = true }
     }
 

@@ -300,7 +300,8 @@ final class SimulatedHop {
             transmit(to: peer) { [self] in
                 if case .failed(let error) = outcome, self.leg === leg {
                     next.sendProgress(to: self, includesLoss: error == .lost)
-                    if next.query.isBound, error.reachedNoService, loops.contains(where: { $0 != next.loop }) {
+                    let namesLoops = next.query.isBound && (error.reachedNoService || error == .lost)
+                    if namesLoops, loops.contains(where: { $0 != next.loop }) {
                         search.connectionWasStale()
                     }
                     if error.source == .client { request.metRefusalOfPeer = true }
