@@ -148,10 +148,11 @@ extension AgentListHandler {
     private static func makeResponse(
         of parts: [FleetAgent], shares: FleetShare? = nil, silent: [String], query: FleetQuery, on node: ServerNode
     ) -> HTTPResponse {
+        let exposure = EndpointExposureSnapshot(node)
         let fields = FleetTable(parts).jsonFieldsOfPage(
             for: query, serverVersion: PikoVersion.text,
             shares: (shares?.counts ?? FleetCounts(), Set(shares?.candidates.map(\.id) ?? [])),
-            status: node.directory.status(of:), protocols: EndpointExposureSnapshot(node).protocols(of:))
+            status: node.directory.status(of:), protocols: { exposure.protocols(of: $0, in: node.registry) })
         return .json(.object(fields + [("silent", .list(silent.map { .text($0) }))]))
     }
 }

@@ -24,9 +24,10 @@ package struct EndpointExposureSnapshot: Sendable {
         exposure.accessSummary(to: endpoint, offers: offers(of: endpoint))
     }
 
-    /// Agents announce every protocol except HTTP, so no announcement means HTTP.
-    func protocols(of endpoint: String) -> [ServiceProtocol] {
-        let announced = offers(of: endpoint).map(\.service)
+    /// Agents announce every protocol except HTTP, so no announcement means HTTP. The registry has a new tunnel before
+    /// gossip does.
+    func protocols(of endpoint: String, in registry: TunnelRegistry) -> [ServiceProtocol] {
+        let announced = (offers(of: endpoint) + registry.marks(of: endpoint).compactMap(\.offer)).map(\.service)
         return announced.isEmpty ? [.http] : announced
     }
 
