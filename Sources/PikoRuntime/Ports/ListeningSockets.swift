@@ -20,8 +20,10 @@ package struct ListeningSockets {
             guard let name = process.name, name == ownName || name.hasPrefix("piko"),
                 process.arguments.dropFirst().contains(Array("server".utf8))
             else { continue }
-            guard let sockets = process.listeningSockets else { return nil }
-            found.sockets.formUnion(sockets)
+            let sockets = process.listeningSockets
+            // A process that has exited meanwhile looks hidden, too, but has no arguments.
+            guard sockets != nil || process.arguments.isEmpty else { return nil }
+            found.sockets.formUnion(sockets ?? [])
         }
         return found
     }
