@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Parses a token: three parts in base64url, with a header and claims in JSON (RFC 7515 3.1, RFC 7519). Does not verify
-// anything. Pure, safe on arbitrary bytes, any thread. It imports no other module of this project, so that it can be
-// fuzzed separately.
+// anything. Pure, safe on arbitrary bytes, any thread.
+
+import PikoCore
 
 #if canImport(FoundationEssentials)
     import FoundationEssentials
@@ -142,19 +143,12 @@ package struct JOSEText {
 /// Checks the spelling of claim names. Piko 0.9 ignores their case, but names are case-sensitive (RFC 7519 4). A token
 /// with the claim `Piko` would restrict its bearer in Piko 0.9 and permit everything here, so such tokens are rejected.
 private enum Spelling {
-    private struct AnyName: CodingKey {
-        let stringValue: String
-        var intValue: Int? { nil }
-        init(stringValue: String) { self.stringValue = stringValue }
-        init?(intValue: Int) { nil }
-    }
-
     /// Returns the decoder's values for these names. Throws if another name differs from one of them only in case.
     static func container<Name: CodingKey & CaseIterable>(_ decoder: any Decoder, _: Name.Type) throws
         -> KeyedDecodingContainer<Name>
     {
         let known = Set(Name.allCases.map(\.stringValue))
-        let misspelt = try decoder.container(keyedBy: AnyName.self).allKeys.first {
+        let misspelt = try decoder.container(keyedBy: ClaimName.self).allKeys.first {
             !known.contains($0.stringValue) && known.contains(folded($0.stringValue))
         }
         if let misspelt {
@@ -166,42 +160,4 @@ private enum Spelling {
 
     /// Converts to upper case first, because the long s and the Kelvin sign then become s and k, as in Piko 0.9.
     private static func folded(_ name: String) -> String { name.uppercased().lowercased() }
-}
-
-/// Base64 with the alphabet for URLs and without padding (RFC 4648 5, RFC 7515 2).
-package enum Base64URL {
-    /// Returns nil for any other character, a length that no bytes encode to, and unused bits that are not zero: each
-    /// value has one spelling.
-    package static func decode(_ text: some Collection<UInt8>) -> [UInt8]? {
-        var bytes: [UInt8] = []
-        bytes.reserveCapacity(text.count * 3 / 4)
-        var bits: UInt32 = 0, count = 0
-        for byte in text {
-            guard let digit = digit(byte) else { return nil }
-            bits = bits << 6 | digit
-            count += 6
-            if count >= 8 {
-                count -= 8
-                bytes.append(UInt8(truncatingIfNeeded: bits >> count))
-            }
-        }
-        return count < 6 && bits & (1 << count - 1) == 0 ? bytes : nil
-    }
-
-    package static func encode(_ bytes: [UInt8]) -> String {
-        var text = Data(bytes).base64EncodedString()
-        text.removeAll { $0 == "=" }
-        return String(text.map { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 })
-    }
-
-    private static func digit(_ byte: UInt8) -> UInt32? {
-        switch byte {
-        case UInt8(ascii: "A")...UInt8(ascii: "Z"): UInt32(byte - UInt8(ascii: "A"))
-        case UInt8(ascii: "a")...UInt8(ascii: "z"): UInt32(byte - UInt8(ascii: "a")) + 26
-        case UInt8(ascii: "0")...UInt8(ascii: "9"): UInt32(byte - UInt8(ascii: "0")) + 52
-        case UInt8(ascii: "-"): 62
-        case UInt8(ascii: "_"): 63
-        default: nil
-        }
-    }
 }

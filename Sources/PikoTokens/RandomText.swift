@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Unguessable text for URLs and cookies. Any thread.
 
+import PikoCore
+
 package enum RandomText {
     /// 128 bits as Base64url.
     package static func make() -> String { Base64URL.encode(bytes(16)) }

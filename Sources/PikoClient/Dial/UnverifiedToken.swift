@@ -5,12 +5,6 @@
 
 import PikoCore
 
-#if canImport(FoundationEssentials)
-    import FoundationEssentials
-#else
-    import Foundation
-#endif
-
 package struct UnverifiedToken {
     static let truncationHint: String = "the token is cut off: copy all of it"
     private static let maxListedNames = 10
@@ -40,8 +34,7 @@ package struct UnverifiedToken {
 
     private static func decodePart(_ part: Substring) -> JSONValue? {
         let base64 = String(part).replacing("-", with: "+").replacing("_", with: "/")
-        let padding = String(repeating: "=", count: (4 - part.utf8.count % 4) % 4)
-        return Data(base64Encoded: base64 + padding).flatMap { JSONValue(parsing: Array($0)) }
+        return Base64.decode(Array(base64.utf8)).flatMap { JSONValue(parsing: $0) }
     }
 
     private func pikoClaim(_ name: String) -> JSONValue? { claims?["piko"]?[name] }

@@ -11,7 +11,7 @@ public struct KeyPins: Hashable, Sendable, CustomStringConvertible {
     public init?(_ text: some StringProtocol) {
         pins = text.split(separator: ";").map { $0.trimmed }
         let areValid: Bool = pins.allSatisfy { pin in
-            GossipSecret(String(pin.dropFirst(Self.prefix.count))).map { Self.prefix + Base64.text($0.bytes) } == pin
+            GossipSecret(String(pin.dropFirst(Self.prefix.count))).map { Self.prefix + Base64.encode($0.bytes) } == pin
         }
         guard !pins.isEmpty, areValid else { return nil }
     }

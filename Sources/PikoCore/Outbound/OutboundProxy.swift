@@ -66,7 +66,7 @@ public struct OutboundProxy: Hashable, Sendable, CustomStringConvertible {
     }
 
     /// The value of Proxy-Authorization (RFC 7617); nil if there is no user.
-    public var authorization: String? { user.map { "Basic " + Base64.text(Array("\($0):\(password)".utf8)) } }
+    public var authorization: String? { user.map { "Basic " + Base64.encode(Array("\($0):\(password)".utf8)) } }
 
     /// Describes a valid value in error messages.
     package static let expected = "an http, https or socks5 URL such as http://user:password@localhost:3128"
@@ -78,21 +78,4 @@ public struct OutboundProxy: Hashable, Sendable, CustomStringConvertible {
     }
 
     public var description: String { HostPort(host: host, port: port).description }
-}
-
-/// Base64 (RFC 4648 4), with padding.
-enum Base64 {
-    private static let digits = Array("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/".utf8)
-
-    static func text(_ bytes: [UInt8]) -> String {
-        var out: [UInt8] = []
-        for start in stride(from: 0, to: bytes.count, by: 3) {
-            let group = bytes[start..<min(start + 3, bytes.count)]
-            let bits = group.reduce(UInt32(0)) { $0 << 8 | UInt32($1) } << UInt32(8 * (3 - group.count))
-            for digit in 0..<4 {
-                out.append(digit <= group.count ? digits[Int(bits >> UInt32(18 - 6 * digit) & 63)] : UInt8(ascii: "="))
-            }
-        }
-        return String(decoding: out, as: UTF8.self)
-    }
 }

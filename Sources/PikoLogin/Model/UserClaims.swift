@@ -5,13 +5,6 @@
 import PikoCore
 
 struct UserClaims: Decodable, Sendable {
-    private struct ClaimName: CodingKey {
-        let stringValue: String
-        var intValue: Int? { nil }
-        init(stringValue: String) { self.stringValue = stringValue }
-        init?(intValue: Int) { nil }
-    }
-
     let subject: String
     let nonce: String?
     let party: String?
