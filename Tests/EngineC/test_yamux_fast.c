@@ -63,11 +63,34 @@ static void pressure_shrinks_it(void) {
     end(f);
 }
 
+// As on a path of 50 ms on which a lost packet holds back the stream for every third round trip.
+static uint32_t size_after_gaps(bool is_alone) {
+    fixture *f = begin(false);
+    feed(f, WINDOW, SYN, ID, 0);
+    if (!is_alone) feed(f, WINDOW, SYN, OTHER, 0);
+    yamux_growth_learn(&f->session->growth, 50000000);
+
+    for (int i = 0; i < 40; i++) {
+        advance_time(50);
+        transfer(f, 40000, 1);
+        transfer(f, 1800, 99);
+    }
+    uint32_t size = window_of(f)->size;
+    end(f);
+    return size;
+}
+
+static void gaps_enlarge_only_the_window_of_a_stream_that_is_alone(void) {
+    CHECK(size_after_gaps(true) > FIRST);
+    CHECK_EQUAL(size_after_gaps(false), FIRST);
+}
+
 int main(void) {
     freeze_time();
     a_burst_proves_nothing();
     a_fast_reader_has_a_larger_window_until_it_slows_down();
     messages_of_another_stream_shrink_it_for_a_while();
     pressure_shrinks_it();
+    gaps_enlarge_only_the_window_of_a_stream_that_is_alone();
     return 0;
 }
