@@ -14,6 +14,11 @@
 
 #include "CUV.h"
 
+static inline cuv_stream *cuv_tcp_dial(
+    cuv_loop *loop, const cuv_address *to, uint64_t timeout_ms, const cuv_owner *owner, void *ctx, int *error) {
+    return cuv_tcp_dial_clamped(loop, to, timeout_ms, 0, false, owner, ctx, error);
+}
+
 #define CHECK(condition) \
     do { \
         if (!(condition)) { \

@@ -99,10 +99,10 @@ static void connect_again(world *w) {
 // Both ends lose their carriers. The second loss brings the new one.
 static void on_lost(void *ctx, cuv_stream *stream, int error) {
     end *e = ctx;
-    CHECK(error != 0 && !cuv_resume_has_carrier(stream));
+    CHECK(error != 0 && !stream->carrier);
     e->losses += 1;
     end *other = &e->w->ends[e == &e->w->ends[0]];
-    if (e->w->stay_lost || (other->stream && cuv_resume_has_carrier(other->stream))) return;
+    if (e->w->stay_lost || (other->stream && other->stream->carrier)) return;
     connect_again(e->w);
 }
 
@@ -154,8 +154,8 @@ static int all_bytes_arrive_although_the_carrier_breaks(uint64_t seed) {
     for (int i = 0; i < 2; i++) write_on(&w->ends[i]);
     while (!is_over(w)) {
         turn(w->loop);
-        bool open = w->ends[0].stream && w->ends[1].stream && cuv_resume_has_carrier(w->ends[0].stream) &&
-                    cuv_resume_has_carrier(w->ends[1].stream);
+        bool open = w->ends[0].stream && w->ends[1].stream && w->ends[0].stream->carrier &&
+                    w->ends[1].stream->carrier;
         if (!open || next_random(&w->random) % 16 || w->breaks > 50) continue;
         w->breaks += 1;
         cuv_stream *carrier = w->carriers[next_random(&w->random) % 2];

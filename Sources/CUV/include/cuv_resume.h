@@ -110,8 +110,6 @@ bool cuv_resume_compress(cuv_stream *stream, cuv_compressed_sizes *sizes);
 /// Returns how many written bytes the peer has not acknowledged, also after a failure; -1 if the stream is not
 /// resumable. Loop thread only.
 int64_t cuv_resume_unacknowledged(const cuv_stream *stream);
-/// Returns whether the stream has a carrier now. Loop thread only.
-bool cuv_resume_has_carrier(const cuv_stream *stream);
 /// Returns whether the peer has ever sent something besides early bytes. Loop thread only.
 bool cuv_resume_was_heard(const cuv_stream *stream);
 /// Returns whether on_early_unconfirmed would be called if the stream ended now. Loop thread only.

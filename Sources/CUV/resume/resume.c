@@ -552,7 +552,6 @@ void cuv_resume_greet(cuv_stream *stream) {
     send_ack(r);
 }
 
-bool cuv_resume_has_carrier(const cuv_stream *stream) { return stream->carrier != NULL; }
 bool cuv_resume_was_heard(const cuv_stream *stream) { return resumable_of(stream)->was_heard; }
 bool cuv_resume_has_unconfirmed_early(const cuv_stream *stream) { return has_unconfirmed_early(resumable_of(stream)); }
 
