@@ -5,25 +5,25 @@
 public enum ReservedPath {
     /// The prefix of the paths at which a client connects to a service. The protocol and the endpoint follow.
     private static let start = "/_piko/v1/"
-    private static let connections = [ServiceProtocol.tcp, .udp].map { ($0, "\(start)\($0.rawValue)/") }
+    private static let connections = [ServiceProtocol.tcp, .udp].map { ($0, Array("\(start)\($0.rawValue)/".utf8)) }
 
     /// - Parameter service: tcp or udp.
     public static func path(to endpoint: String, service: ServiceProtocol) -> String {
         start + (service == .udp ? "udp/" : "tcp/") + PercentEncoding.pathSegment(endpoint)
     }
 
-    private static let networkStart = "\(start)network/"
+    private static let networkStart = Array("\(start)network/".utf8)
 
     /// The target is part of the path, so that an older server refuses it instead of connecting to another service.
     public static func path(to endpoint: String, target: NetworkTarget) -> String {
-        "\(networkStart)\(PercentEncoding.pathSegment(endpoint))/\(PercentEncoding.pathSegment("\(target)"))"
+        "\(start)network/\(PercentEncoding.pathSegment(endpoint))/\(PercentEncoding.pathSegment("\(target)"))"
     }
 
     /// The parts of `/_piko/v1/network/{endpoint}/{host:port}`. nil for any other path.
     public static func parseNetworkPath(_ target: UnsafeRawBufferPointer) -> (endpoint: String, target: NetworkTarget)?
     {
-        guard target.starts(with: networkStart.utf8) else { return nil }
-        let rest = target.dropFirst(networkStart.utf8.count).prefix { $0 != UInt8(ascii: "?") }
+        guard target.starts(with: networkStart) else { return nil }
+        let rest = target.dropFirst(networkStart.count).prefix { $0 != UInt8(ascii: "?") }
         let parts = rest.split(separator: ByteClass.slash, omittingEmptySubsequences: false)
         guard parts.count == 2, let endpoint = decodeEndpoint(parts[0]), let text = PercentEncoding.decode(parts[1])
         else {
@@ -64,8 +64,8 @@ public enum ReservedPath {
         speaks: ServiceProtocol, endpoint: String
     )? {
         let path = target.prefix { $0 != UInt8(ascii: "?") }
-        for (service, start) in connections where path.starts(with: start.utf8) {
-            return decodeEndpoint(path.dropFirst(start.utf8.count)).map { (service, $0) }
+        for (service, start) in connections where path.starts(with: start) {
+            return decodeEndpoint(path.dropFirst(start.count)).map { (service, $0) }
         }
         return parseNetworkPath(target).map { (.network, $0.endpoint) }
     }

@@ -71,7 +71,7 @@ struct HandshakeWriter {
 
     var lines: EscapedHeadText { EscapedHeadText(fields: fields) }
 
-    mutating func add(_ field: HandshakeField, value: (some CustomStringConvertible)?) {
+    @inline(__always) mutating func add(_ field: HandshakeField, value: (some CustomStringConvertible)?) {
         if let value { fields.append((field.name.description, value.description)) }
     }
 

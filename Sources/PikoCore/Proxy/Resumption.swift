@@ -4,8 +4,8 @@
 
 /// The random name of a resumable connection. It is also a secret, because it is enough to continue the connection.
 public struct ResumptionID: Hashable, Sendable {
-    private let high: UInt64
-    private let low: UInt64
+    fileprivate let high: UInt64
+    fileprivate let low: UInt64
 
     public init() {
         high = .random(in: .min ... .max)
@@ -52,7 +52,7 @@ public struct ResumptionTicket: Equatable, Sendable {
     public var resetBytes: [UInt8] { StreamPreamble.continues(self).bytes + [4, 0, 0, 8] + UInt64(0).bigEndianBytes }
 
     public var fieldValue: String {
-        Hex.encode(id.bytes) + "/\(attempt)"
+        withUnsafeBytes(of: (id.high.bigEndian, id.low.bigEndian), Hex.encode) + "/" + String(attempt)
     }
 }
 
@@ -107,7 +107,10 @@ extension FixedWidthInteger {
 
     /// Reads digits only, unlike `init(_:radix:)`, which accepts a sign.
     fileprivate init?(hex digits: Slice<UnsafeRawBufferPointer>) {
-        guard digits.first != UInt8(ascii: "+"), digits.first != UInt8(ascii: "-") else { return nil }
-        self.init(String(decoding: digits, as: UTF8.self), radix: 16)
+        self = 0
+        for digit in digits {
+            guard let value = PercentEncoding.value(digit) else { return nil }
+            self = self << 4 | Self(value)
+        }
     }
 }
