@@ -108,7 +108,7 @@ extension ServerLoop {
     {
         var streams: [ObjectIdentifier: (endpoint: String, count: Int)] = [:]
         proxy.forEachConnection { stream in
-            guard !stream.hasMoved, let id = stream.origin?.client else { return }
+            guard !stream.hasMoved, let id = stream.known.origin?.client else { return }
             let (endpoint, count) = streams[id] ?? (stream.endpoint, 0)
             streams[id] = (endpoint, count + (owners[endpoint] == owners[stream.endpoint] ? 1 : 0))
         }

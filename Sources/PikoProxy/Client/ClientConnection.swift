@@ -14,7 +14,7 @@ package struct KnownClient: Sendable {
     /// The client half-closed its connection. Requests that it sent before are still answered.
     var hasEnded = false
     /// The client, if the connection carries a stream of its HTTP/2 connection.
-    var origin: HTTP2Client.Origin?
+    package var origin: HTTP2Client.Origin?
     /// The forward, if the connection carries a stream of its shared connection.
     package var forward: ForwardConnectionContext?
     /// Its only request has counted against the rate limit already.
@@ -125,14 +125,12 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if known.hasEnded { beginWatchingHalfClosedClient() }
     }
 
-    /// The client behind a stream of an HTTP/2 connection; nil for other connections.
-    package var origin: HTTP2Client.Origin? { known.origin }
     /// For a stream of a forward, this is the client behind any proxies, which the next node gets in X-Forwarded-For.
     package var peerAddress: SocketAddress? {
         if let forward = known.forward { return forward.client.host.map { SocketAddress($0) } }
-        return origin.map(\.address) ?? downstream.peerAddress
+        return known.origin.map(\.address) ?? downstream.peerAddress
     }
-    package var isSecure: Bool { origin?.isSecure ?? known.forward?.isSecure ?? downstream.isSecure }
+    package var isSecure: Bool { known.origin?.isSecure ?? known.forward?.isSecure ?? downstream.isSecure }
 
     // MARK: Events of both connections
 

@@ -3,11 +3,9 @@
 // `RequestPhases` holds what servers and agents do differently, and `HTTPExchange` decides about broken
 // connections. UpstreamSelection.swift finds the upstream. Loop-confined.
 
-import PikoClient
 import PikoCore
 import PikoEngine
 import PikoRuntime
-import PikoTokens
 
 // MARK: 1. Site and policies
 

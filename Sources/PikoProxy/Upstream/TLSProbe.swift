@@ -4,7 +4,6 @@
 
 import PikoCore
 import PikoEngine
-import PikoRuntime
 
 /// Whether a pool's service speaks TLS although it is configured with http://. One probe runs at a time, because a
 /// service that dies can fail hundreds of requests at once. A state machine without I/O; the pool dials.
