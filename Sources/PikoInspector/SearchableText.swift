@@ -37,7 +37,7 @@ struct SearchableText {
             var start = 0
             while let at = Self.firstOffset(word, in: form, from: start) {
                 let neighbours = [at - 1, at + word.count].filter(form.indices.contains)
-                if !isAlone || !neighbours.contains(where: { Self.isLetterOrDigit(form[$0]) }) { return true }
+                if !isAlone || !neighbours.contains(where: { ByteClass.isAlphanumeric(form[$0]) }) { return true }
                 start = at + 1
             }
             return false
@@ -47,8 +47,6 @@ struct SearchableText {
     private static func firstOffset(_ word: [UInt8], in bytes: [UInt8], from start: Int) -> Int? {
         bytes.withUnsafeBytes { $0.firstOffset(of: word, from: start) }
     }
-
-    private static func isLetterOrDigit(_ byte: UInt8) -> Bool { (byte | 0x20) &- 0x61 < 26 || byte &- 0x30 < 10 }
 
     private static func asciiLowercased(_ bytes: [UInt8]) -> [UInt8] {
         var bytes = bytes

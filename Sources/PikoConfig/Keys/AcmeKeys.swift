@@ -46,7 +46,7 @@ extension AcmeConfiguration {
     }
 
     private static func isBase64URLCharacter(_ byte: UInt8) -> Bool {
-        (0x30...0x39).contains(byte) || (0x61...0x7A).contains(byte | 0x20) || "-_=".utf8.contains(byte)
+        ByteClass.isAlphanumeric(byte) || "-_=".utf8.contains(byte)
     }
 
     func validate() throws(ConfigurationError) {

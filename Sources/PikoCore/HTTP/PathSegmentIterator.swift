@@ -29,12 +29,9 @@ struct PathSegmentIterator {
     /// Returns the next byte without its percent-encoding, and moves past it.
     private mutating func nextDecodedByte() -> UInt8 {
         defer { position += 1 }
-        guard target[position] == UInt8(ascii: "%"), position + 2 < target.count,
-            let high = PercentEncoding.value(target[position + 1]),
-            let low = PercentEncoding.value(target[position + 2])
-        else { return target[position] }
+        guard let decoded = PercentEncoding.byte(at: position, in: target) else { return target[position] }
         position += 2
-        return high << 4 | low
+        return decoded
     }
 }
 

@@ -16,19 +16,17 @@ public struct StickyAgentID: Hashable, Sendable, CustomStringConvertible {
 
     /// Returns nil if the text is not a valid id.
     public init?(_ text: some StringProtocol) {
-        guard text.utf8.allSatisfy(Self.isAlphanumeric), Self.lengths.contains(text.utf8.count) else { return nil }
+        guard text.utf8.allSatisfy(ByteClass.isAlphanumeric), Self.lengths.contains(text.utf8.count) else { return nil }
         description = String(text)
     }
 
     /// Builds the id from the first alphanumeric characters of the digests of the process, the route and the service.
     public init?(process: String, route: String, service: String) {
         let letters = [(process, 8), (route, 4), (service, 4)].flatMap { text, count in
-            Array(text.utf8.filter(Self.isAlphanumeric).prefix(count))
+            Array(text.utf8.filter(ByteClass.isAlphanumeric).prefix(count))
         }
         self.init(String(decoding: letters, as: UTF8.self))
     }
-
-    private static func isAlphanumeric(_ byte: UInt8) -> Bool { ByteClass.isDigit(byte) || (byte | 0x20) &- 0x61 < 26 }
 
     func hasSameProcess(as other: Self) -> Bool { isEqual(to: other, in: 0..<8) }
     func hasSameRoute(as other: Self) -> Bool { isLong && other.isLong && isEqual(to: other, in: 8..<12) }

@@ -26,12 +26,7 @@ public struct PublicURL: Equatable, Sendable, CustomStringConvertible {
     /// Returns nil if the endpoint's name cannot be the first part of a host name. Clients then name it in a header.
     public subscript(endpoint: String) -> String? {
         let (endpoint, part) = (EndpointName.withoutRoute(endpoint), EndpointName.routePath(of: endpoint))
-        let isLabel = endpoint.utf8.allSatisfy { byte in
-            switch byte {
-            case 0x30...0x39, 0x41...0x5A, 0x61...0x7A, UInt8(ascii: "-"), UInt8(ascii: "_"): true
-            default: false
-            }
-        }
+        let isLabel = endpoint.utf8.allSatisfy { ByteClass.isAlphanumeric($0) || "-_".utf8.contains($0) }
         guard isLabel, 1...63 ~= endpoint.utf8.count else { return nil }
         return url(of: endpoint) + (part.isEmpty ? "" : "/\(part)")
     }

@@ -5,7 +5,9 @@
 public enum LogLevel: UInt8, Comparable, CaseIterable, Sendable {
     case debug, info, warn, error
 
-    public var name: String {
+    public var name: String { staticName.description }
+
+    package var staticName: StaticString {
         switch self {
         case .debug: "debug"
         case .info: "info"

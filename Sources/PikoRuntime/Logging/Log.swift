@@ -102,17 +102,6 @@ public struct Log: Sendable {
     }
 }
 
-extension LogLevel {
-    var staticName: StaticString {
-        switch self {
-        case .debug: "debug"
-        case .info: "info"
-        case .warn: "warn"
-        case .error: "error"
-        }
-    }
-}
-
 extension LogLine {
     mutating func begin(level: LogLevel, time: LogTime, subsystem: String, message: StaticString) {
         let bytes = UnsafeRawBufferPointer(start: message.utf8Start, count: message.utf8CodeUnitCount)
