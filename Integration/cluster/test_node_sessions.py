@@ -393,24 +393,20 @@ def test_a_tunnel_that_moves_to_another_loop_loses_no_request(pair, service):  #
 
 
 def test_a_get_that_loses_its_agent_reaches_the_agent_on_another_loop_of_the_same_node(piko):
-    front, home = piko.servers(2, [*KEYS, "--proxy.queue-timeout", "0s"])
+    front, home = piko.servers(2, [*KEYS, "--proxy.queue-timeout", "0s", "--engine.loops", "2"])
     agents, crashes = [], threading.Semaphore(0)
 
     def crash_once(number, conn, head):
         agents[number].close() if crashes.acquire(blocking=False) else echo(conn, head)
 
-    def connect():
-        agents.append(FakeAgent(home.upstream, "web", functools.partial(crash_once, len(agents)), headers=OURS))
-        eventually(lambda: home.listeners("web") == 2 or len(agents) == 1)
-
     try:
-        connect()
-        for _ in range(3):
-            connect()
-            eventually(lambda: fetch(front.proxy, "web").status == 200)
-            warm(front)
-            crashes.release()
-            assert fetch(front.proxy, "web").status == 200
+        for _ in range(2):
+            agents.append(FakeAgent(home.upstream, "web", functools.partial(crash_once, len(agents)), headers=OURS))
+        eventually(lambda: served(home, 0) and served(home, 1) and fetch(front.proxy, "web").status == 200)
+        warm(front)
+        crashes.release()
+        assert fetch(front.proxy, "web").status == 200
+        assert not crashes.acquire(blocking=False)
     finally:
         for agent in agents:
             agent.close()

@@ -18,6 +18,11 @@ import Testing
         }
     }
 
+    @Test func paddingIsOptionalButMustBeRight() {
+        #expect(Base64.decode(Array("AA".utf8)) == [0])
+        for text in ["AA=", "AAA==", "A===", "AB==", "-_8="] { #expect(Base64.decode(Array(text.utf8)) == nil) }
+    }
+
     @Test(arguments: ["A", "AB", "AA==", "+/8", "AA A"]) func aValueHasOneSpellingInAToken(text: String) {
         #expect(Base64URL.decode(text.utf8) == nil)
     }
