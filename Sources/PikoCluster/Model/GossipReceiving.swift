@@ -25,8 +25,9 @@ extension Gossip {
         case .delta(let peer, let nodes):
             guard isAnother(peer, source), isAccepted(peer, source) else { return }
             // The sender may have had no room for its next key.
-            let room = max(settings.maxPacketSize / 2, Limit.largeEntry)
-            receive(delta: nodes, from: peer, isLarge: size + room > settings.maxPacketSize)
+            let max = settings.maxPacketSize
+            let isLarge = size > max / 2 || max > Limit.largeEntry && size + Limit.largeEntry > max
+            receive(delta: nodes, from: peer, isLarge: isLarge)
         case .join, .leave:
             reject(.malformed, source)
         }

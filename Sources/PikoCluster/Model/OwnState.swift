@@ -79,6 +79,8 @@ struct OwnState: Sendable {
         var cursor: UInt64
     }
     private var compaction: Compaction?
+    /// Set when a compaction has rewritten its first keys. The owner resets it.
+    var hasBegunCompaction = false
 
     /// The keys of a burst of deletions, which peers do not know of yet. If most keys leave, one compaction at the end
     /// replaces all their deletions.
@@ -181,6 +183,7 @@ struct OwnState: Sendable {
             compaction = Compaction(target: version, cursor: 0)
             refreshAddresses()
             budget = Self.compactionStep
+            hasBegunCompaction = true
         }
         refresh(budget)
     }

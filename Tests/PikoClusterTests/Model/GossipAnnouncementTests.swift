@@ -41,6 +41,20 @@ import Testing
         #expect(SimulatedCluster.isConverged(cluster))
     }
 
+    @Test func aNewRouteDoesNotWaitBehindACompaction() {
+        var cluster = makeCluster()
+        for number in 0..<80 { cluster.hand(0, .departure(endpoint: "old\(number)", "exited")) }
+        cluster.run(30_000)
+        for number in 0..<150 {
+            connect("web\(number)", to: &cluster)
+            cluster.run(5)
+            #expect(SimulatedCluster.isConverged(cluster), "agent \(number)")
+            cluster.set(0, "web\(number)", 0)
+            cluster.hand(0, .announce)
+            cluster.run(40)
+        }
+    }
+
     @Test func aStormIsLeftToOrdinaryGossipAndAnnouncementsResumeAfterIt() {
         var cluster = makeCluster()
         var quiet = cluster
