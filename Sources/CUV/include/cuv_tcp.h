@@ -28,8 +28,8 @@ bool cuv_address_is_same(const cuv_address *one, const cuv_address *other);
 /// NULL with *error set if no socket can be created. Loop thread only.
 /// timeout_ms: timeout for the connection in milliseconds; 0 uses the system's timeout. The socket uses TCP_NODELAY.
 /// After 60 s of silence, keep-alive probes detect a peer that has vanished.
-/// max_segment: the maximum segment size (MSS) for both directions; 0 uses the system's. is_narrow: a low
-/// bandwidth limit will pace the reader, so the peer's system should buffer little.
+/// max_segment: the maximum segment size (MSS) for both directions; 0 uses the system's.
+/// is_narrow: a low bandwidth limit will pace the reader, so the peer's system should buffer little.
 cuv_stream *cuv_tcp_dial_clamped(
     cuv_loop *loop, const cuv_address *to, uint64_t timeout_ms, uint16_t max_segment, bool is_narrow,
     const cuv_owner *owner, void *ctx, int *error);

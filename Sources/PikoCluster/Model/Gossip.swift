@@ -33,7 +33,7 @@ struct Gossip: Sendable {
         static let joinsWithoutPull = 5
         static let dials = 3
         static let dialTime: TimeAmount = .seconds(11)
-        /// The size of a key with a part of a node's report, in bytes.
+        /// The maximum encoded size of an entry that holds one part of a report (`GossipFragments`), in bytes.
         static let largeEntry = 700
         static let pullsPerSecond: UInt64 = 200
         /// A node that lacks more keys than this fetches them over TCP, but not more often than this.

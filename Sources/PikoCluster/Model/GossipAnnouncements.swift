@@ -30,7 +30,7 @@ extension Gossip {
     /// it has, and gets the keys as usual. An unrequested delta would save that round trip, but could leave a gap at a
     /// peer that has restarted. Older peers reply with an empty delta, and fetch the keys in their next round.
     mutating func announceRoutes() {
-        // Peers fetch keys in order, so the next route would wait behind those of a compaction.
+        // A compaction counts as a route. Peers fetch keys in order, so its keys would delay the next route.
         let routes = exchange(&newRoutes, with: 0) + (exchange(&own.hasBegunCompaction, with: false) ? 1 : 0)
         guard routes > 0, !own.hasLeft, budgets.announcements.admit(routes: routes, peers: activeCount, now: now) else {
             return

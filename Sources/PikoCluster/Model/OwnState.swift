@@ -79,7 +79,7 @@ struct OwnState: Sendable {
         var cursor: UInt64
     }
     private var compaction: Compaction?
-    /// Set when a compaction has rewritten its first keys. The owner resets it.
+    /// Set when a compaction has rewritten its first keys. `Gossip.announceRoutes` resets it.
     var hasBegunCompaction = false
 
     /// The keys of a burst of deletions, which peers do not know of yet. If most keys leave, one compaction at the end

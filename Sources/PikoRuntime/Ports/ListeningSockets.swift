@@ -21,7 +21,7 @@ package struct ListeningSockets {
                 process.arguments.dropFirst().contains(Array("server".utf8))
             else { continue }
             let sockets = process.listeningSockets
-            // A process that has exited meanwhile looks hidden, too, but has no arguments.
+            // The sockets of a process that has just exited are unreadable too, but it has no arguments.
             guard sockets != nil || process.arguments.isEmpty else { return nil }
             found.sockets.formUnion(sockets ?? [])
         }
