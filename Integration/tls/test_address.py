@@ -267,11 +267,15 @@ def test_a_lane_sends_nothing_to_another_server(piko, server):
         flags = "--connect.proxy-url", f"http://{proxy.addr}", "--connect.tunnels", "1", "--grace-period", "1s"
         agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"), *flags)
         proxy.behind = f"127.0.0.1:{port}"
-        with Wire(connect(forward(piko, "--connect.token-file", server.token("client", "db")).addr, 60)) as client:
+        local = forward(piko, "--connect.token-file", server.token("client", "db")).addr
+        # Two sessions, because a stream that is alone gets no lane.
+        with Wire(connect(local, 60)) as first, Wire(connect(local, 60)) as second:
 
             def echoes():
-                client.send(data := os.urandom(60_000))
-                return client.read_exact(len(data)) == data
+                first.send(data := os.urandom(60_000))
+                second.send(data)
+                assert first.read_exact(len(data)) == second.read_exact(len(data)) == data
+                return True
 
             eventually(lambda: echoes() and received, 60)
             assert not any(received)
