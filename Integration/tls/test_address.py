@@ -188,8 +188,8 @@ def test_another_server_at_the_same_address_receives_no_token(piko, authority, h
     identity, env = authority.identity("IP:127.0.0.1"), {**home, "SSL_CERT_FILE": authority.roots}
     proxy = Tinyproxy(tmp_path)
     commands = [
-        ["agent", "tcp", "db", "1", "--connect.token-file", held, "--connect.timeout", "1s"],
-        ["agent", "tcp", "d-*", "1", "--connect.token-file", key, "--connect.timeout", "1s"],
+        ["agent", "tcp", "db", "1", "--connect.token-file", held],
+        ["agent", "tcp", "d-*", "1", "--connect.token-file", key],
         ["forward", "db", "--connect.token-file", client, "--", "true"],
         ["forward", "list", "--connect.token-file", client, "--connect.url", f"{server.url}/"],
         ["forward", "list", "--connect.token-file", client, "--connect.tls.insecure-skip-verify"],
@@ -197,10 +197,19 @@ def test_another_server_at_the_same_address_receives_no_token(piko, authority, h
         ["login", "--connect.token-file", client],
         ["login", "--connect.token-file", held],
     ]
+
+    def log_of(words):
+        if words[0] != "agent":
+            return piko.run(*words, env=env, timeout=30).log
+        process = piko.start(PikoProcess, "agent", words, env=env)
+        process.wait_line(lambda line: "got sha256" in line.get("error", ""))
+        process.stop()
+        return process.log
+
     try:
         with impostor(server.port, identity.cert, identity.key, version) as received:
             for words in commands:
-                log = piko.run(*words, env=env, timeout=30).log.replace("\\/", "/")
+                log = log_of(words).replace("\\/", "/")
                 assert re.search(f"expected {re.escape(server.pin)}, got sha256//[A-Za-z0-9+/]{{43}}=", log), (words, log)
             eventually(lambda: len(received) >= len(commands))
             assert not any(received) and not (tmp_path / "home/piko/login").exists()
