@@ -373,8 +373,10 @@ def test_tokens_of_tenants_and_devices_name_the_server(piko, server, service):
     other = Server(piko, "other")
     shutil.copy(other.token("agent", "--device", "d-*"), key)
     with impostor(other.port, other.folder / "tls.crt", other.folder / "tls.key") as received:
-        piko.run("agent", "http", "d-*", service.addr, "--connect.token-file", key, "--connect.timeout", "2s")
-        assert eventually(lambda: received) and all(key.read_bytes().strip() in request for request in received)
+        device = piko.start(PikoProcess, "agent", ["agent", "http", "d-*", service.addr, "--connect.token-file", key])
+        eventually(lambda: len(received) >= 2)
+        assert all(key.read_bytes().strip() in request for request in received)
+        device.stop()
 
 
 def test_a_saved_token_goes_to_its_own_url_and_role_only(piko, server, service, home, tmp_path):
