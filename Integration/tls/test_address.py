@@ -233,7 +233,7 @@ def test_a_running_agent_and_forward_do_not_resume_with_another_server(piko, ser
                 process.wait_line(lambda line: f"expected {server.pin}, got {other.pin}" in line.get("error", ""))
         assert eventually(lambda: received) and not any(received)
     server.start()
-    eventually(lambda: one.log.count("connected to server") > 1)
+    eventually(lambda: [line["msg"] for line in one.lines()].count("connected to server") > 1)
     assert fetch(two.addr, "db").body == b"hello"
 
 
