@@ -360,7 +360,9 @@ def test_a_restart_of_the_ingress_sends_nothing_to_the_standby(piko, program, si
             assert pair.answers_during(restart, "GET").keys() == {"primary"}
             pair.settle()
 
+        # A POST that a node has sent into a dead tunnel cannot be retried.
         pair.agents["primary"].kill()
+        eventually(lambda: all(sum(node.listeners(name) for node in nodes) == min(2, size) for name in ("web", "db")))
         assert pair.answers_during(lambda: time.sleep(0.5)).keys() == {"standby"}
 
 
