@@ -250,7 +250,9 @@ class Sites:
             hosts.write_text(f"{host} db.corp\n")
             [listener] = network(self.name, self.database, self.wiki, f"{host}:{port}", f"{host}:{other}")
             listener |= {"standby": site == "standby", "timeout": "3s"}
+            before = node.listeners(self.name)
             Customer(piko, node.upstream_url, [listener], grace_period="1s").start(node, prefix=with_hosts(hosts))
+            eventually(lambda node=node, before=before: node.listeners(self.name) > before)
         self.socket = self.services["primary", port].listener
 
     def greeting(self, target, node=None):
