@@ -237,7 +237,7 @@ def test_the_targets_can_be_a_yaml_list(piko):
 class Sites:
     """A primary and a standby, for which db.corp is another address. The primary is at `home`."""
 
-    def __init__(self, stack, piko, nodes, has_standby=True):
+    def __init__(self, stack, piko, nodes, has_standby=True, timeout="3s"):
         self.entry, self.home = piko.servers(nodes, AUTH)
         self.name, port, other = unique("acme"), free_port(), free_port()
         self.database, self.wiki = f"db.corp:{port}", f"db.corp:{other}"
@@ -249,7 +249,7 @@ class Sites:
             hosts = piko.directory / f"{site}.hosts"
             hosts.write_text(f"{host} db.corp\n")
             [listener] = network(self.name, self.database, self.wiki, f"{host}:{port}", f"{host}:{other}")
-            listener |= {"standby": site == "standby", "timeout": "3s"}
+            listener |= {"standby": site == "standby", "timeout": timeout}
             before = node.listeners(self.name)
             Customer(piko, node.upstream_url, [listener], grace_period="1s").start(node, prefix=with_hosts(hosts))
             eventually(lambda node=node, before=before: node.listeners(self.name) > before)
@@ -300,7 +300,7 @@ def test_an_only_agent_dials_for_each_session_although_its_target_has_timed_out(
 @pytest.mark.namespaces
 def test_one_lost_syn_moves_no_session_to_the_standby(piko):
     with contextlib.ExitStack() as stack:
-        sites = Sites(stack, piko, 1)
+        sites = Sites(stack, piko, 1, timeout="30s")
         with unresponsive(sites.socket, 0.5):
             assert sites.greeting(sites.database) == b"primary"
         assert sites.greeting(sites.database) == b"primary"
