@@ -154,7 +154,7 @@ def test_a_session_keeps_its_row_while_it_resumes_at_other_nodes(piko, database,
 def test_an_interrupted_session_is_listed_until_its_agent_closes_it(piko, database, held):
     [node] = cluster(piko, 1, *GUARDS, *AUTH)
     as_agent = ("--connect.token", token(sub="site"))
-    for name, resume in (("brief", "3s"), ("patient", "1h")):
+    for name, resume in (("brief", "10s"), ("patient", "1h")):
         piko.start(PikoProcess, name, piko.looped(
             "agent", "tcp", name, database.addr, "--connect.url", node.upstream_url, "--connect.resume", resume, *as_agent),
         ).wait_line(lambda line: line["msg"] == "connected to server")
