@@ -182,6 +182,15 @@ def test_only_its_owner_serves_the_routes_of_an_exclusive_agent(piko, tmp_path):
                 serving(node, *arguments)
 
 
+def test_two_long_subjects_are_different_owners(piko, tmp_path):
+    node = piko.server(*configured(piko, tmp_path, upstream=AUTH))
+    ann, ben = (f"spiffe://cluster.example.com/ns/{'production-' * 4}shop/sa/{name}" for name in ("ann", "ben"))
+    with serving(node, "shop", ann, ("x-piko-exclusive", "1")), serving(node, "shop/api", ann):
+        assert node.listeners("shop/api") == 1
+        with pytest.raises(Refused, match="another agent serves this endpoint"):
+            serving(node, "shop/login", ben)
+
+
 def test_an_exclusive_agent_is_protected_whatever_the_case(piko, tmp_path):
     node = piko.server(*configured(piko, tmp_path, upstream=AUTH))
     exclusive = ("x-piko-exclusive", "1")

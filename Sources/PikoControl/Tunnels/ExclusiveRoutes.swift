@@ -11,7 +11,8 @@ extension AgentHandshake {
     /// Digests of the agent's credential and process. If agents need no tokens, all have the same credential.
     fileprivate var owner: AgentOwnerDigest {
         func digest(_ text: String) -> String {
-            let digest = PeerDigest.of(text, for: "owner") ?? ""
+            // A subject can be longer than `PeerDigest` allows.
+            let digest = PeerDigest.of(text, for: "owner") ?? Base64URL.encode(Digest.sha256.hash(Array(text.utf8)))
             return String(digest.filter { $0.isLetter || $0.isNumber }.prefix(20))
         }
         // An agent can name any tenant, but only that tenant's keys verify its token.
