@@ -55,6 +55,7 @@ def test_an_unclear_message_gets_its_sentence_in_json_and_in_the_dashboard(piko,
     assert "proxy.timeout" in row and "description" not in row
     Page(browser).find("tbody tr", nodes[0].proxy)
     nodes[1].checked = True
+    nodes[1].kill()
 
 
 def test_a_terminal_shows_the_sentence(tmp_path):
