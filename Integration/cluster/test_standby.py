@@ -396,9 +396,10 @@ def test_a_restart_of_the_only_server_sends_nothing_to_the_standby(piko, restart
 
 @pytest.mark.plain("the agents' files have no certificate")
 @pytest.mark.tokenless("the agents' files have no token")
-@pytest.mark.parametrize("queue", ["0s", "1s"])
-def test_a_request_goes_to_a_returning_standby_rather_than_fail(piko, queue):
-    entry, home = piko.servers(2, ["--proxy.queue-timeout", queue, "--grace-period", "1s"])
+@pytest.mark.parametrize("limit", [
+    "--proxy.queue-timeout=0s", "--proxy.queue-timeout=1s", pytest.param("--proxy.timeout=2s", marks=pytest.mark.alone)])
+def test_a_request_goes_to_a_returning_standby_rather_than_fail(piko, limit):
+    entry, home = piko.servers(2, [limit, "--grace-period", "1s"])
     with contextlib.ExitStack() as stack:
         ingress = Ingress(piko, "haproxy", [home])
         stack.callback(lambda: ingress.process.kill())

@@ -35,6 +35,9 @@ final class StandbyHold {
             timer = nil
             node.registry.set(tunnel, isReturning: false)
         }
-        timer?.arm(Self.duration)
+
+        // A request that has waited must leave the standby time to respond.
+        let timeout = TimeAmount(node.configuration.proxy.timeout)
+        timer?.arm(timeout > .zero ? min(Self.duration, timeout / 2) : Self.duration)
     }
 }
