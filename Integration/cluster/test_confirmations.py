@@ -171,8 +171,11 @@ def test_a_change_reaches_a_node_that_has_joined_through_a_peer_meanwhile(piko):
         try:
             added = pool.submit(Backend(writer.node).ask, "PUT", "/tenants/acme")
             late = Server(piko, "late", seed, cluster=gossip("1m"))
+            late.node.signal(signal.SIGSTOP)
         finally:
             writer.node.signal(signal.SIGCONT)
+        time.sleep(0.4)  # the new node is slow to introduce itself
+        late.node.signal(signal.SIGCONT)
         status, answer = added.result()
     assert (status, answer["silent"]) == (200, [])
     assert Backend(late.node).ask("GET", "/tenants/acme")[0] == 200

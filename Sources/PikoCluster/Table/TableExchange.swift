@@ -30,8 +30,7 @@ final class TableExchange {
     /// Contacts an address. `onReached` runs unless it times out.
     typealias ProbeAddress = (_ address: String, _ onReached: @escaping () -> Void) -> Void
 
-    /// A shorter timeout for seeds that have timed out before, and for nodes that only peers know, so that a dead
-    /// address does not delay every write.
+    /// A shorter timeout for seeds that have timed out before, so that a dead address does not delay every write.
     private static let shortTimeout: TimeAmount = .milliseconds(250)
     /// How long a broadcast waits for confirmations.
     private static let timeout: TimeAmount = .seconds(3)
@@ -173,12 +172,12 @@ final class TableExchange {
     private func updateTimer(ofBroadcast number: UInt64) {
         guard let broadcast = broadcasts[number] else { return }
         let remaining = max(broadcast.deadline, loop.now) - loop.now
-        guard broadcast.waiting.isEmpty, broadcast.seeds.isSubset(of: broadcast.timedOut) else {
+        let hasAllNodes = broadcast.waiting.isEmpty && broadcast.reportedRuns.isSubset(of: broadcast.knownRuns)
+        guard hasAllNodes, broadcast.seeds.isSubset(of: broadcast.timedOut) else {
             return broadcast.timer.arm(remaining)
         }
 
-        let isComplete = broadcast.seeds.isEmpty && broadcast.reportedRuns.isSubset(of: broadcast.knownRuns)
-        broadcast.timer.arm(isComplete ? .zero : min(Self.shortTimeout, remaining))
+        broadcast.timer.arm(broadcast.seeds.isEmpty ? .zero : min(Self.shortTimeout, remaining))
     }
 
     private func finishBroadcast(_ number: UInt64) {
