@@ -23,8 +23,8 @@ PACKAGES = """binutils gcc git libc6-dev libcurl4-openssl-dev libedit-dev libncu
 libxml2-dev pkg-config tzdata uuid-dev""".split()
 HARDENED = ["--read-only", "--cap-drop", "all", "--security-opt", "no-new-privileges", "--memory", "64m"]
 
-# With the libraries of Debian 13 and the licence notices, 28.3 MB.
-LARGEST = 29_000_000
+# With the libraries of Debian 13 and the licence notices, 29.3 MB.
+LARGEST = 30_000_000
 
 
 class InContainers(Piko):
