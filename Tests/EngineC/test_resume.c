@@ -152,11 +152,15 @@ static void check_complete(const world *w) {
 static int all_bytes_arrive_although_the_carrier_breaks(uint64_t seed) {
     world *w = begin(seed, 1 + seed * 150000, (uint32_t)(seed % 3));
     for (int i = 0; i < 2; i++) write_on(&w->ends[i]);
+    uint64_t read_before = 0;
     while (!is_over(w)) {
         turn(w->loop);
         bool open = w->ends[0].stream && w->ends[1].stream && w->ends[0].stream->carrier &&
                     w->ends[1].stream->carrier;
-        if (!open || next_random(&w->random) % 16 || w->breaks > 50) continue;
+        // On a busy machine, a transfer takes few turns. So a turn that has moved much always causes a break.
+        uint64_t moved = w->ends[0].read + w->ends[1].read - read_before;
+        read_before += moved;
+        if (!open || (moved < 50000 && next_random(&w->random) % 16) || w->breaks > 50) continue;
         w->breaks += 1;
         cuv_stream *carrier = w->carriers[next_random(&w->random) % 2];
         if (next_random(&w->random) % 2) cuv_stream_abort(carrier);
@@ -467,7 +471,7 @@ static void a_wrong_compressed_frame_resets_the_stream(void) {
 static void compressed_bytes_arrive_despite_breaks_and_slow_readers(void) {
     for (content = TEXT; content <= MIXED; content++) {
         int losses = 0;
-        for (uint64_t seed = 1; seed <= 12; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
+        for (uint64_t seed = 1; seed <= 16; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
         CHECK(losses > 20);
         the_writer_continues_while_nobody_reads();
         a_closed_stream_waits_for_a_slow_reader();
@@ -486,7 +490,7 @@ static void a_loop_compresses_thoroughly_until_it_exceeds_its_rate(void) {
 
 int main(void) {
     int losses = 0;
-    for (uint64_t seed = 1; seed <= 40; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
+    for (uint64_t seed = 1; seed <= 60; seed++) losses += all_bytes_arrive_although_the_carrier_breaks(seed);
     CHECK(losses > 500);
     the_writer_continues_while_nobody_reads();
     an_idle_stream_keeps_no_bytes();
