@@ -12,8 +12,10 @@ import PikoRuntime
 final class AgentListener: UpstreamTunnelsHandler {
     /// In effect: `enabled` is the position of the switch.
     private(set) var configuration: ListenerConfiguration
-    /// As configured, with `*` for the name of a device.
-    private(set) var pattern: ListenerConfiguration
+    /// The endpoint id as configured, with `*` for the name of a device.
+    private(set) var configuredID: String
+    /// The configuration's `enabled`, which the switch file can override.
+    private var isConfiguredOn: Bool
     let sessions: ListenerAuditLog
     /// The end of the open support window.
     private(set) var windowEnd: WallTime?
@@ -52,7 +54,8 @@ final class AgentListener: UpstreamTunnelsHandler {
         replacing old: AgentListener?
     ) {
         replaced = old
-        self.pattern = pattern
+        configuredID = pattern.endpointID
+        isConfiguredOn = pattern.enabled
         mayFail = !owner.isConfigured
         self.configuration = configuration
         self.owner = owner
@@ -157,7 +160,8 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// Applies new limits and timeouts to the service, and new settings such as the token to later dials.
     func configure(_ configuration: ListenerConfiguration, pattern: ListenerConfiguration) {
-        self.pattern = pattern
+        configuredID = pattern.endpointID
+        isConfiguredOn = pattern.enabled
         expiry = nil
         apply(configuration)
         tunnels?.settings = settings
@@ -165,7 +169,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     /// The listener is being replaced. Until it has ended, it permits no more than its successor.
     func restrict(to successor: ListenerConfiguration) {
-        pattern.enabled = successor.enabled
+        isConfiguredOn = successor.enabled
         apply(configuration.restricted(to: successor))
     }
 
@@ -174,13 +178,13 @@ final class AgentListener: UpstreamTunnelsHandler {
     private func apply(_ new: ListenerConfiguration) {
         let (old, oldEnd) = (configuration, windowEnd)
         configuration = new
-        configuration.enabled = owner.switches.isEnabled(pattern.endpointID, configured: pattern.enabled)
-        windowEnd = owner.switches.supportWindowEnd(of: pattern.endpointID)
-        let wasOverridden = exchange(&isOverridden, with: configuration.enabled && !pattern.enabled && windowEnd == nil)
+        configuration.enabled = owner.switches.isEnabled(configuredID, configured: isConfiguredOn)
+        windowEnd = owner.switches.supportWindowEnd(of: configuredID)
+        let wasOverridden = exchange(&isOverridden, with: configuration.enabled && !isConfiguredOn && windowEnd == nil)
         if isOverridden, !wasOverridden {
             log.warn("the switch file overrides enabled: false") {
                 $0.add("endpoint_id", configuration.endpointID)
-                $0.add("hint", "run 'piko agent disable \(pattern.endpointID)'")
+                $0.add("hint", "run 'piko agent disable \(configuredID)'")
             }
         }
         service.configure(configuration)

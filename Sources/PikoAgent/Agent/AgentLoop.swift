@@ -105,7 +105,7 @@ final class AgentLoop: EndingLoop {
     var switchListeners: [ListenerSwitchReport.Listener] {
         listeners.map {
             ListenerSwitchReport.Listener(
-                configured: $0.pattern.endpointID, endpoint: $0.configuration.endpointID,
+                configured: $0.configuredID, endpoint: $0.configuration.endpointID,
                 isEnabled: $0.configuration.enabled)
         }
     }
@@ -129,8 +129,8 @@ final class AgentLoop: EndingLoop {
             }
         }
         for listener in former + others {
-            let successors = patterns.listeners.filter { $0.endpointID == listener.pattern.endpointID }
-            let successor = successors.first { $0.protocol == listener.pattern.protocol } ?? successors.first
+            let successors = patterns.listeners.filter { $0.endpointID == listener.configuredID }
+            let successor = successors.first { $0.protocol == listener.configuration.protocol } ?? successors.first
             if let successor { listener.restrict(to: successor) }
         }
         for listener in others { listener.withdraw() }
@@ -141,7 +141,8 @@ final class AgentLoop: EndingLoop {
     private func applyRestrictions() {
         let wanted = Dictionary(grouping: patterns.configuration.listeners, by: \.endpointID)
         for listener in listeners {
-            let old = listener.pattern
+            var old = listener.configuration
+            old.endpointID = listener.configuredID
             let all = wanted[old.endpointID] ?? []
             let new = all.first(where: old.isSame) ?? all.first { $0.protocol == old.protocol } ?? all.first
             if let new { listener.restrict(to: new) }
