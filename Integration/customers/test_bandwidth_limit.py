@@ -172,6 +172,11 @@ def test_a_replaced_listener_follows_the_limit_of_its_successor(piko, noise):
         eventually(lambda: 0 < rate(received, 0.25) < 2 * MBIT)
 
 
+def only_busy_node(nodes):
+    busy = [node for node in nodes if any(row["open"] for row in json.loads(node.ask("/status/upstream/agents").body))]
+    return busy[0] if len(busy) == 1 else None
+
+
 def test_a_session_keeps_every_byte_when_its_node_crashes(piko, noise):
     nodes = piko.servers(2)
     with (FakeBalancer(*(node.upstream for node in nodes)) as agents,
@@ -181,8 +186,9 @@ def test_a_session_keeps_every_byte_when_its_node_crashes(piko, noise):
         forward = piko.forward(f"{piko.scheme}://{clients.addr}", "web")
         with Client(forward.addr, 30) as client:
             client.request("web", f"/{len(NOISE)}").head()
-            body = client.wire.read_exact(100_000)
-            (busy,) = [node for node in nodes if any(row["open"] for row in json.loads(node.ask("/status/upstream/agents").body))]
+            # A large transfer moves to a lane, possibly at the other node. Meanwhile, both nodes or neither list it.
+            body = client.wire.read_exact(400_000)
+            busy = eventually(lambda: only_busy_node(nodes))
             busy.checked = True
             busy.kill()
             assert body + client.wire.read_exact(len(NOISE) - len(body)) == NOISE
