@@ -227,19 +227,29 @@ extension UpstreamSearch {
             let mayRetry = timeLeft(for: query, among: candidates) > .zero
             if failed.refresh(for: query, among: candidates, mayRetry: mayRetry) { progress.forgetFailedAgents() }
         }
-        if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
-            return .wait(until: end)
-        }
-        if candidates.hasReturningStandby(for: query),
-            let action = awaitPrimary(for: query, among: candidates, now: now)
-        {
-            return action
-        }
+        if let action = awaitPreferredAgent(for: query, among: candidates, now: now) { return action }
 
+        let failures = failed.entries.count
         repeat {
-            if let action = select(for: query, among: candidates, now: now) { return action }
+            guard let action = select(for: query, among: candidates, now: now) else { continue }
+            // An agent that is known to fail this request is not worth a wait.
+            if failed.entries.count > failures { return action }
+            // Another loop may have removed the preferred agent's tunnel since the first check.
+            return awaitPreferredAgent(for: query, among: candidates, now: now) ?? action
         } while failed.readmitNextDue(now: now)
         return waitOrFail(for: query, among: candidates, now: now)
+    }
+
+    /// Returns nil unless the request waits for its sticky agent or for a primary.
+    private mutating func awaitPreferredAgent(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+    ) -> Action? {
+        if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
+            state = .idle
+            return .wait(until: end)
+        }
+        guard candidates.hasReturningStandby(for: query) else { return nil }
+        return awaitPrimary(for: query, among: candidates, now: now)
     }
 
     private func timeLeft(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> TimeAmount {
@@ -300,15 +310,11 @@ extension UpstreamSearch {
     ) -> Action? {
         // The limit of a tenant applies to all of its tunnels on this node.
         while localError?.cause != .tenantLimit || !failed.hasListed(.final) {
-            if prefersPeer(for: query, among: candidates) {
-                guard mayForward(query) else {
-                    // The sender's view is out of date. It tries the other node, and may come back.
-                    upstreamError = nil
-                    return .fail(.noUpstreams)
-                }
-                if let action = selectPeer(for: query, among: candidates, now: now) { return action }
-            }
+            let balances = candidates.balancesAcrossCluster
+            if let action = yieldToPeer(for: query, among: candidates, balances: balances, now: now) { return action }
             guard let tunnel = candidates.selectTunnel(for: query, excluding: excludedTunnels) else { break }
+            // Another loop may have removed the best tunnel since the comparison.
+            if let action = yieldToPeer(for: query, among: candidates, balances: false, now: now) { return action }
 
             let attempt = Attempt(candidate: .tunnel(tunnel), start: now)
             guard let error = knownFailure(of: tunnel, among: candidates) else {
@@ -341,9 +347,24 @@ extension UpstreamSearch {
         return .forward(peer)
     }
 
+    private mutating func yieldToPeer(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, balances: Bool, now: Deadline
+    ) -> Action? {
+        guard prefersPeer(for: query, among: candidates, balances: balances) else { return nil }
+        guard mayForward(query) else {
+            // The sender's view is out of date. It tries the other node, and may come back.
+            upstreamError = nil
+            return .fail(.noUpstreams)
+        }
+        return selectPeer(for: query, among: candidates, now: now)
+    }
+
     /// Whether a peer should get the request although this node has a tunnel for it.
-    private func prefersPeer(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> Bool {
-        let isChoosy = !query.isFromPeer && (candidates.balancesAcrossCluster || !query.stickyAgents.isEmpty)
+    /// - Parameter balances: a peer of equal rank gets its share.
+    private func prefersPeer(
+        for query: UpstreamQuery, among candidates: some UpstreamCandidates, balances: Bool
+    ) -> Bool {
+        let isChoosy = !query.isFromPeer && (balances || !query.stickyAgents.isEmpty)
         guard isChoosy || candidates.hasUnfitTunnels, query.holder == nil,
             let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels),
             isChoosy || here.fitness != .healthy,
@@ -358,7 +379,7 @@ extension UpstreamSearch {
             if here.fitness == .stopping { return query.isBuffered && there.fitness.isStandby && there < here }
             return here.fitness.isStandby && there.fitness < .standby
         }
-        guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
+        guard there == here, !here.isSticky, balances else { return there < here }
         return candidates.isTurnOfPeers(for: query, excluding: excludedTunnels, and: excludedPeers(for: query))
     }
 
