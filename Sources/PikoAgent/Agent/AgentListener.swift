@@ -14,7 +14,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     private(set) var configuration: ListenerConfiguration
     /// The endpoint id as configured, with `*` for the name of a device.
     private(set) var configuredID: String
-    /// The configuration's `enabled`, which the switch file can override.
+    /// `enabled` as configured. The switch file can override it.
     private var isConfiguredOn: Bool
     let sessions: ListenerAuditLog
     /// The end of the open support window.
