@@ -17,11 +17,15 @@ enum {
     UNSENT = 16 * 1024,       // unsent bytes that the kernel keeps for a lane; the rest waits in our queue
     MAX_QUEUED = 1 << 20,     // bytes in the queue of a lane, for all its clients
     MAX_CLIENTS = 65536,      // clients that an agent accepts on one channel
-    LOST_MS = 5000,           // a lane that gets no acknowledgement for so long is replaced
+    LOST_MS = 5000,           // a lane that gets no TCP acknowledgement or no receipt for so long is replaced
+    RECEIPT_MS = 500,         // a packet gets a receipt if its receiver has sent nothing on that lane for so long
+    DUE_MS = 2 * RECEIPT_MS,  // its sender expects one after this time, which leaves a margin for the loops' clocks
     PROBE_IDLE_S = 25,        // keep-alive probes preserve the NAT mapping of an idle lane
     OPEN = 1,                 // kinds of messages
     ACCEPT = 2,
     END = 3,
+    RECEIPT = 4,
+    LANES_LOST = 5,
 };
 
 // The highest bit of a client's number marks a control message about the client.
@@ -33,6 +37,10 @@ typedef struct lane {
     cuv_stream *stream;       // NULL if the lane is not open
     cuv_buf *batch;           // NULL: nothing waits for the end of the iteration
     uint32_t written;         // bytes of all records so far; wraps around
+    uint64_t written_ms;      // when we last sent anything
+    enum { RECEIVED, SENT, RECEIPT_DUE } state;   // what has happened since the lane last delivered bytes
+    uint64_t state_ms;        // when that state began
+    bool has_receipts;        // older peers send none
 } lane;
 
 // An upper bound for the bytes of one client that are still in its lane's queue. They are counted in an older and a
@@ -94,12 +102,6 @@ static void flush_lane(lane *transport) {
     cuv_buf_give(transport->channel->loop, batch);
 }
 
-static void on_flush(cuv_hook *hook) {
-    cuv_channel *channel = CUV_CONTAINER(hook, cuv_channel, flush);
-    flush_lane(&channel->tunnel);
-    for (uint32_t i = 0; i < channel->lane_count; i++) flush_lane(channel->open[i]);
-}
-
 static void append_record(lane *transport, uint32_t number, uint32_t word, const uint8_t *bytes, size_t count) {
     cuv_channel *channel = transport->channel;
     size_t whole = HEAD + count;
@@ -120,6 +122,49 @@ static void append_record(lane *transport, uint32_t number, uint32_t word, const
 
 static void send_control_message(cuv_channel *channel, uint32_t number, uint32_t kind) {
     if (!channel->is_over) append_record(&channel->tunnel, number | MESSAGE, kind, NULL, 0);
+}
+
+// Bypasses the batch, because only packets get receipts.
+static void send_receipt(lane *transport) {
+    uint8_t record[HEAD] = {0};
+    write32(record + 2, MESSAGE);
+    write32(record + 6, RECEIPT);
+    transport->written_ms = cuv_loop_now_ms(transport->channel->loop);
+    if (cuv_stream_write(transport->stream, record, HEAD, false) < 0) cuv_stream_abort(transport->stream);
+}
+
+// An ingress acknowledges a lane's bytes even if the node that relays them hangs. So the other side sends receipts,
+// unless its own packets show that the lane works. Call it before packets are sent. Returns false if the lane is lost.
+static bool check_receipts(lane *transport) {
+    uint64_t now = cuv_loop_now_ms(transport->channel->loop);
+    transport->written_ms = now;
+    uint64_t elapsed = now - transport->state_ms;
+    if (transport->state == RECEIPT_DUE) return !transport->has_receipts || elapsed < LOST_MS - DUE_MS;
+    if (transport->state == SENT && elapsed < DUE_MS) return true;
+
+    transport->state = transport->state == RECEIVED ? SENT : RECEIPT_DUE;
+    transport->state_ms = now;
+    return true;
+}
+
+static void abort_lanes(cuv_channel *channel) {
+    for (uint32_t i = 0; i < channel->lane_count; i++) cuv_stream_abort(channel->open[i]->stream);
+}
+
+static void on_flush(cuv_hook *hook) {
+    cuv_channel *channel = CUV_CONTAINER(hook, cuv_channel, flush);
+    bool is_lane_lost = false;
+    for (uint32_t i = 0; i < channel->lane_count; i++)
+        if (channel->open[i]->batch && !check_receipts(channel->open[i])) is_lane_lost = true;
+
+    // The hung node may relay the other lanes too, and passes no reset on.
+    if (is_lane_lost) {
+        abort_lanes(channel);
+        send_control_message(channel, 0, LANES_LOST);
+    }
+
+    flush_lane(&channel->tunnel);
+    for (uint32_t i = 0; i < channel->lane_count; i++) flush_lane(channel->open[i]);
 }
 
 // Returns false when out of memory.
@@ -380,6 +425,8 @@ static void handle_control_message(
         if (stream) cuv_stream_opened(stream);
     } else if (kind == END && client) {
         remove_client(client, client->is_accepted ? 0 : CUV_E_REFUSED);
+    } else if (kind == LANES_LOST) {
+        abort_lanes(channel);
     }
 }
 
@@ -394,7 +441,12 @@ static void handle_record(lane *transport, const uint8_t *record) {
 
     if (number & MESSAGE) {
         if (transport == &channel->tunnel) handle_control_message(channel, client, number & ~MESSAGE, word, packet);
-    } else if (!client) {
+        else if (word == RECEIPT) transport->has_receipts = true;
+        return;
+    }
+
+    if (transport->has_receipts && channel->read_ms - transport->written_ms >= RECEIPT_MS) send_receipt(transport);
+    if (!client) {
         cuv_udp_drop(CUV_DROP_INVALID, 1);
     } else if (passes_duplicate_filter(client, word)) {
         cuv_sealed_record_tcp_fallback(channel->sealed, packet.count);
@@ -406,6 +458,7 @@ static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_
     lane *transport = ctx;
     cuv_channel *channel = transport->channel;
     channel->read_ms = cuv_loop_now_ms(channel->loop);
+    transport->state = RECEIVED;
     if (!channel->sealed) {
         if (count < CUV_PACKET_OFFER_SIZE) return 0;
         channel->sealed = cuv_sealed_accept_offer(
@@ -443,6 +496,8 @@ static const cuv_owner owner = {.on_closed = on_broken};
 static void attach_stream(cuv_channel *channel, lane *transport, cuv_stream *stream) {
     transport->channel = channel;
     transport->stream = stream;
+    transport->state = RECEIVED;
+    transport->has_receipts = false;
     cuv_stream_take_over(stream, &owner, &writer, &reader, transport);
     cuv_stream_set_kept_limit(stream, HEAD + UINT16_MAX);
     cuv_stream_read_start(stream);
@@ -483,6 +538,7 @@ bool cuv_channel_add_lane(cuv_channel *channel, cuv_stream *stream) {
     cuv_tcp_set_lost_timeout(stream, LOST_MS);
     cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
     attach_stream(channel, transport, stream);
+    send_receipt(transport);
     return true;
 }
 
