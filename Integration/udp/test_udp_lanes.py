@@ -20,7 +20,7 @@ pytestmark = pytest.mark.tokenless("the clients of a public port cannot send any
 
 @pytest.fixture
 def path(piko, tmp_path):
-    """A client and its service. All four lanes pass the node `relay`, but later dials would not."""
+    """A client and its service. The node `relay` relays all four lanes. Later dials go straight to the tunnel's node."""
     port, upstream = free_port(), f"127.0.0.1:{free_port()}"
     with udp() as service, udp() as client, FakeBalancer(upstream) as balancer, socket.socket(type=socket.SOCK_DGRAM) as taken:
         taken.bind(address(upstream))  # so the node cannot exchange datagrams

@@ -19,7 +19,7 @@ enum {
     MAX_CLIENTS = 65536,      // clients that an agent accepts on one channel
     LOST_MS = 5000,           // a lane that gets no TCP acknowledgement or no receipt for so long is replaced
     RECEIPT_MS = 500,         // a packet gets a receipt if its receiver has sent nothing on that lane for so long
-    DUE_MS = 2 * RECEIPT_MS,  // its sender expects one after this time, which leaves a margin for the loops' clocks
+    DUE_MS = 2 * RECEIPT_MS,  // a sender expects a receipt after this time; the margin allows for cached loop clocks
     PROBE_IDLE_S = 25,        // keep-alive probes preserve the NAT mapping of an idle lane
     OPEN = 1,                 // kinds of messages
     ACCEPT = 2,
@@ -157,7 +157,7 @@ static void on_flush(cuv_hook *hook) {
     for (uint32_t i = 0; i < channel->lane_count; i++)
         if (channel->open[i]->batch && !check_receipts(channel->open[i])) is_lane_lost = true;
 
-    // The hung node may relay the other lanes too, and passes no reset on.
+    // The hung node may relay the other lanes too. It forwards no reset, so the other side needs a message.
     if (is_lane_lost) {
         abort_lanes(channel);
         send_control_message(channel, 0, LANES_LOST);
