@@ -61,7 +61,7 @@ struct SessionListHandler {
         let filter = FleetFilter(request.query)
         let didScan = { [node] (batches: [[SessionStatusRow]]) in
             builder.run(
-                { respond(Self.selectShare(of: batches.joined(), list: list, filter: filter, on: node)) },
+                { respond(Self.selectShare(of: batches, list: list, filter: filter, on: node)) },
                 then: completion)
         }
 
@@ -78,7 +78,7 @@ struct SessionListHandler {
     }
 
     private static func selectShare(
-        of open: some Sequence<SessionStatusRow>, list: ListQuery, filter: FleetFilter, on node: ServerNode
+        of open: [[SessionStatusRow]], list: ListQuery, filter: FleetFilter, on node: ServerNode
     ) -> ListPage<SessionStatusRow> {
         let now = Deadline.now
         let closed = node.closedTransports.rows(now: now).filter { row in
@@ -87,21 +87,24 @@ struct SessionListHandler {
                 && !node.directory.read { $0.hasExited(holder, uptime: now, now: WallTime.now) }
         }
 
-        var certain: [SessionStatusRow] = []
+        // Rows are large, so only those of the page are copied.
+        let batches = open + [closed]
+        var certain: [(batch: Int, index: Int, cursor: String)] = []
         var uncertain: [SessionStatusRow] = []
-        for row in open + closed
-        where filter.matches(endpoint: row.endpoint, tenant: row.tenant, agent: row.agentID) {
-            if row.resumption != nil, row.state != .open || now < row.supersedesUntil {
-                uncertain.append(row)
-            } else if list.searchTermMatches(row.searchedTexts) {
-                certain.append(row)
+        for (batch, rows) in batches.enumerated() {
+            for (index, row) in rows.enumerated()
+            where filter.matches(endpoint: row.endpoint, tenant: row.tenant, agent: row.agentID) {
+                if row.resumption != nil, row.state != .open || now < row.supersedesUntil {
+                    uncertain.append(row)
+                } else if row.matchesSearch(of: list) {
+                    certain.append((batch, index, row.cursor))
+                }
             }
         }
 
-        var share = list.page(of: certain, cursor: \.cursor)
-        share.rows = (share.rows + uncertain).map { $0.addingKey() }
-        share.total += uncertain.count
-        return share
+        let page = list.page(of: certain, cursor: \.cursor)
+        let rows = page.rows.map { batches[$0.batch][$0.index] } + uncertain
+        return ListPage(rows: rows.map { $0.addingKey() }, total: page.total + uncertain.count, next: page.next)
     }
 
     private static func merge(
@@ -129,7 +132,7 @@ struct SessionListHandler {
             $0.attempt > $1.attempt ? $0 : $1
         }
         let sessions = (transports.filter { $0.key == nil } + latest.values).filter {
-            $0.state != .ended && list.searchTermMatches($0.searchedTexts)
+            $0.state != .ended && $0.matchesSearch(of: list)
         }
 
         var page = list.page(of: sessions, cursor: \.cursor)

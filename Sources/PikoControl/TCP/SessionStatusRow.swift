@@ -35,7 +35,7 @@ struct SessionStatusRow: Sendable {
     var node: String?
     private var id: String?
     private var subject: String?
-    private var client: String?
+    private var client: NumericAddress?
     private var target: String?
     private(set) var tenant: String?
     private var agent: String?
@@ -60,7 +60,7 @@ struct SessionStatusRow: Sendable {
         self.node = node
         id = open.origin.label.id
         subject = open.client.grant?.bearer.name
-        client = open.origin.host.map { "\($0)" }
+        client = open.origin.host
         target = open.origin.label.target?.description
         tenant = tunnel.agent.tenant.isEmpty ? nil : tunnel.agent.tenant
         agent = tunnel.agent.bearer?.name ?? tunnel.agent.client.text
@@ -94,7 +94,7 @@ struct SessionStatusRow: Sendable {
         node = json["node_id"]?.string
         id = json["request_id"]?.string
         subject = json["subject"]?.string
-        client = json["client"]?.string
+        client = json["client"]?.string.flatMap { NumericAddress($0) }
         target = json["target"]?.string
         tenant = json["tenant_id"]?.string
         agent = json["agent"]?.string
@@ -115,7 +115,11 @@ struct SessionStatusRow: Sendable {
         return row
     }
 
-    var searchedTexts: [String?] { [id, subject, client, endpoint, target, tenant, agent, node] }
+    /// The address comes last, because formatting it is expensive.
+    func matchesSearch(of list: ListQuery) -> Bool {
+        list.searchTermMatches([subject, endpoint, target, tenant, agent, node, id])
+            || list.searchTermMatches([client?.description])
+    }
 
     /// By endpoint, and then oldest first.
     var cursor: String {
@@ -138,7 +142,7 @@ struct SessionStatusRow: Sendable {
         func text(_ text: String?) -> JSONValue { text.map { .text($0) } ?? .null }
         func number(_ number: UInt64?) -> JSONValue { number.map { .number($0) } ?? .null }
         return [
-            ("request_id", text(id)), ("subject", text(subject)), ("client", text(client)),
+            ("request_id", text(id)), ("subject", text(subject)), ("client", text(client?.description)),
             ("endpoint_id", .text(endpoint)), ("target", text(target)), ("tenant_id", text(tenant)),
             ("agent", text(agent)), ("agent_id", text(agentID)), ("node_id", text(node)), ("since", since ?? .null),
             ("received", number(received)), ("sent", number(sent)),

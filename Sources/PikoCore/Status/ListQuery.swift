@@ -83,8 +83,10 @@ public struct ListQuery: Sendable {
 
     /// Formats a number as 16 hex digits for a pagination cursor, so that string order equals numeric order.
     public static func fixedWidthSortKey(_ number: UInt64) -> String {
-        let digits = String(number, radix: 16)
-        return String(repeating: "0", count: 16 - digits.utf8.count) + digits
+        String(unsafeUninitializedCapacity: 16) { digits in
+            for index in 0..<16 { digits[index] = Hex.digit(UInt8((number >> (60 - 4 * index)) & 15)) }
+            return 16
+        }
     }
 }
 
@@ -94,4 +96,10 @@ public struct ListPage<Row> {
     public var total: Int
     /// The value of `after` for the next page; nil on the last page.
     public var next: String?
+
+    public init(rows: [Row], total: Int, next: String?) {
+        self.rows = rows
+        self.total = total
+        self.next = next
+    }
 }
