@@ -44,6 +44,8 @@ def inspect(piko, browser, addr, *flags, **options):
     inspector = Inspector(agent)
     browser.get(f"http://{inspector.host}/#{inspector.secret}")
     page = Page(browser)
+    # The first poll lists the endpoints. The page highlights only the requests that arrive later.
+    eventually(lambda: browser.find_element(page.css, "#endpoints").get_attribute("title"), what="the first poll")
     page.node, page.agent, page.flags, page.inspector = node, agent, flags, inspector
     return page
 
