@@ -185,7 +185,7 @@ final class RequestSimulation {
                 agent.mayServe(request) && !agent.outages.contains { $0.time.overlaps(time) }
                     && agent.tunnels.contains {
                         $0.worked(during: time) && areConnected($0.home, request.entry, during: time)
-                            && !passed.contains($0.home) && couldDiscover($0.home, for: request, during: time)
+                            && !passed.contains($0.home) && !request.undiscoverableNodes.contains($0.home)
                     }
             }
         }
@@ -200,17 +200,6 @@ final class RequestSimulation {
         let before = start - min(start, Self.settlingTime + 2000)..<start - 2000
         return !request.metFinalReason && request.entryUpSince <= before.lowerBound && wasReachable(before)
             && wasReachable(start + 3000..<max(end, start + Self.queueTimeout))
-    }
-
-    /// If a node restarts together with all seeds that it reaches, they join each other. None of them knows the nodes
-    /// outside the seed list until those nodes make contact.
-    private func couldDiscover(_ node: Int, for request: SimulatedRequest, during time: Range<UInt64>) -> Bool {
-        if request.entryUpSince <= time.lowerBound || request.endedBeforeJoin { return true }
-
-        let seeds = nodes.indices.filter { cluster.nodes[request.entry].seeds.contains(cluster.nodes[$0].address) }
-        return seeds.contains {
-            $0 == node || nodes[$0].startedAt <= time.lowerBound && areConnected($0, request.entry, during: time)
-        }
     }
 }
 
@@ -244,6 +233,19 @@ final class SimulatedNode {
     /// After a restart, a node gets agents only once it has joined.
     var isReady: Bool { isUp && !isDraining && (simulation.cluster.nodes[index].life == 1 || !isJoining) }
     private var view: ClusterView { simulation.cluster.nodes[index].view }
+
+    /// If a node restarts together with all seeds that it reaches, they join each other. None of them knows the nodes
+    /// outside the seed list until those nodes make contact.
+    var undiscoverableNodes: Set<Int> {
+        let members = simulation.cluster.nodes
+        let seeds = members.indices.filter { members[index].seeds.contains(members[$0].address) }
+        let haveRestarted = (seeds + [index]).filter { simulation.areConnected($0, index) }.allSatisfy {
+            simulation.now - simulation.nodes[$0].startedAt < RequestSimulation.settlingTime
+        }
+        guard haveRestarted, !isJoining else { return [] }
+
+        return Set(members.indices.filter { !seeds.contains($0) && view.node(members[$0].id) == nil })
+    }
 
     func stop() {
         isUp = false

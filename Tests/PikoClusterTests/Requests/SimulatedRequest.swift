@@ -32,6 +32,7 @@ final class SimulatedRequest: CustomStringConvertible {
     // What the models have observed. The assertions use only this, and nothing that the search has concluded.
     var entryUpSince: UInt64 = 0
     var endedBeforeJoin = false
+    var undiscoverableNodes: Set<Int> = []
     var attempts = 0
     var dials = 0
     var deliveries = 0
@@ -71,6 +72,7 @@ final class SimulatedRequest: CustomStringConvertible {
             SimulatedHop(self, on: simulation.nodes[entry]) { outcome, _ in
                 if self.endings.isEmpty { simulation.unfinished -= 1 }
                 self.endedBeforeJoin = simulation.nodes[entry].isJoining
+                self.undiscoverableNodes = simulation.nodes[entry].undiscoverableNodes
                 self.endings.append((simulation.now, outcome))
             }.begin()
         }
