@@ -189,6 +189,19 @@ import Testing
         #expect(script.plan.servingCount == 0)
     }
 
+    @Test("plan: a tunnel that resumes during an earlier dial does not stay beside its replacement")
+    func resumedDuringDial() {
+        var script = Script(wanted: 2)
+        script.start()
+        _ = script.connect(1, "a", of: 1)
+        #expect(script.take(.due, after: TunnelPlan.firstLook) == [.dial])
+        _ = script.take(.fellSilent(1))
+        _ = script.take(.recordSighting(1))
+        _ = script.connect(2, "a", of: 1)
+        #expect(script.plan.servingCount == 1)
+        #expect(script.take(.due, after: TunnelPlan.settledAfter).contains(.release(1)))
+    }
+
     @Test("plan: a lost tunnel is redialled with exponential backoff up to 15 s if it was the only one")
     func lostOnly() {
         var script = Script(wanted: 1)

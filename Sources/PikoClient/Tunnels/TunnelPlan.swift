@@ -52,8 +52,8 @@ struct TunnelPlan: Sendable {
         var nodeLeaves = false
         /// Whether the tunnel fell silent and has not recovered since.
         var wasSilent = false
-        /// A dial began after it fell silent. The node may have replaced the tunnel without our knowledge, so it never
-        /// serves again.
+        /// A dial was in progress while it was silent. The node may have replaced the tunnel without our knowledge, so
+        /// it never serves again.
         var isObsolete = false
         var toldAt: Deadline = .distantPast
     }
@@ -135,7 +135,10 @@ struct TunnelPlan: Sendable {
             guard let index = beginLeaving(number, now) else { break }
             tunnels[index].nodeLeaves = nodeLeaves
             hurriesUntil = now + Self.hurry
-        case .fellSilent(let number): if let index = beginLeaving(number, now) { tunnels[index].wasSilent = true }
+        case .fellSilent(let number):
+            guard let index = beginLeaving(number, now) else { break }
+            tunnels[index].wasSilent = true
+            tunnels[index].isObsolete = isDialling
         case .recordSighting(let number): recordSighting(number)
         case .ended(let number): ended(number, now)
         }
