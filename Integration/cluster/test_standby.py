@@ -257,6 +257,21 @@ def test_a_standby_cannot_be_exclusive(piko):
     assert ended.child.returncode == 1 and "--standby: expected false" in ended.log and "exclusive" in ended.log
 
 
+def test_a_standby_that_has_just_connected_gets_no_request_before_it_answers_a_ping(piko):
+    node = piko.server("--proxy.queue-timeout", "30s")
+    with Patient("primary") as first, Patient("standby") as second, concurrent.futures.ThreadPoolExecutor() as client:
+        standby = piko.agent("http", node, "web", second.addr, "--standby")
+        standby.signal(signal.SIGSTOP)
+        response = client.submit(fetch, node.proxy, "web", "/", "POST", body=b"", timeout=60)
+        time.sleep(0.3)
+
+        standby.checked = True
+        standby.kill()
+        eventually(lambda: not node.listeners("web"))
+        piko.agent("http", node, "web", first.addr)
+        assert response.result().body == b"primary"
+
+
 class Ingress:
     """HAProxy or nginx in front of the agents' port."""
 

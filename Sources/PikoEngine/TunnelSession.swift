@@ -65,6 +65,8 @@ public struct TunnelSettings: Sendable {
     /// Whether the peer serves streams that were opened before its go away was read (ours do). Otherwise those streams
     /// count as refused if the session is lost. A client can then also open streams after the go away.
     public var peerServesLate = false
+    /// For a server that resumes: `awaitsAnswer` treats the new session as one that has long been idle.
+    public var startsIdle: Bool = false
     /// The maximum number of lanes. 0: the peer does not know lanes.
     public var maxLanes: UInt8 = 0
     /// Whether both ends have agreed that the session can continue on another connection. Needs a `lostTimeout`.
@@ -78,7 +80,7 @@ public struct TunnelSettings: Sendable {
             session_window: sessionWindow, ping_interval_ms: pingInterval.milliseconds,
             ping_timeout_ms: pingTimeout.milliseconds,
             idle_ping_interval_ms: idlePingInterval.milliseconds, lost_timeout_ms: lostTimeout.milliseconds,
-            peer_serves_late: peerServesLate,
+            peer_serves_late: peerServesLate, starts_idle: startsIdle,
             max_lanes: maxLanes,
             resumes: resumes)
     }

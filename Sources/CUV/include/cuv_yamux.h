@@ -78,6 +78,8 @@ typedef struct cuv_yamux_config {
     /// The peer still serves streams that we open before we read its GO_AWAY (this implementation does). If false, and
     /// the session is lost after a GO_AWAY, the streams that the peer has not acknowledged end with CUV_E_GOING_AWAY.
     bool peer_serves_late;
+    /// For a server that resumes: cuv_yamux_awaits_answer treats the new session as one that has long been idle.
+    bool starts_idle;
     /// Maximum number of lanes (cuv_lanes.h). 0: the peer does not know lanes.
     uint8_t max_lanes;
     /// Both ends have agreed that the session can continue on another connection. Needs a lost_timeout_ms.

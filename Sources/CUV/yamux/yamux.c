@@ -135,6 +135,7 @@ cuv_yamux *cuv_yamux_new(
     session->tidied_ms = cuv_loop_now_ms(loop);
     session->heard_ms = session->tidied_ms - early;
     session->wrote_ms = session->used_ms = (uint32_t)session->tidied_ms;
+    if (config->starts_idle) session->used_ms -= UINT32_MAX / 2;
     yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
     take_over(session, carrier);
     // Later, the answer may wait behind an upload in the buffers of an ingress.

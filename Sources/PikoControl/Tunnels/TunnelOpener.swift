@@ -128,6 +128,8 @@ struct TunnelOpener {
         var settings = server.node.tunnelSettings
         settings.maxLanes = maxLanes
         settings.peerServesLate = isOurAgent
+        // A crashing ingress may close the primary's tunnel first, so a standby answers a ping before it takes over.
+        settings.startsIdle = request.isStandby
         if isOurAgent {
             settings.adoptDeadPeerTimeout(request.lostTimeout, log: server.upstreamLog)
         } else {
