@@ -189,7 +189,7 @@ import Testing
         #expect(script.plan.servingCount == 0)
     }
 
-    @Test("plan: a tunnel that resumes during an earlier dial does not stay beside its replacement")
+    @Test("plan: a tunnel that resumes during a dial is replaced only if its node accepts that dial")
     func resumedDuringDial() {
         var script = Script(wanted: 2)
         script.start()
@@ -197,6 +197,11 @@ import Testing
         #expect(script.take(.due, after: TunnelPlan.firstLook) == [.dial])
         _ = script.take(.fellSilent(1))
         _ = script.take(.recordSighting(1))
+
+        var refused = script
+        _ = refused.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 1)))
+        #expect(refused.plan.isServing(1))
+
         _ = script.connect(2, "a", of: 1)
         #expect(script.plan.servingCount == 1)
         #expect(script.take(.due, after: TunnelPlan.settledAfter).contains(.release(1)))

@@ -52,9 +52,10 @@ struct TunnelPlan: Sendable {
         var nodeLeaves = false
         /// Whether the tunnel fell silent and has not recovered since.
         var wasSilent = false
-        /// A dial was in progress while it was silent. The node may have replaced the tunnel without our knowledge, so
-        /// it never serves again.
+        /// After it fell silent, a dial began or reached its node. The node may have replaced the tunnel, so it never
+        /// serves again.
         var isObsolete = false
+        /// When it last fell silent or was asked to move.
         var toldAt: Deadline = .distantPast
     }
 
@@ -135,10 +136,7 @@ struct TunnelPlan: Sendable {
             guard let index = beginLeaving(number, now) else { break }
             tunnels[index].nodeLeaves = nodeLeaves
             hurriesUntil = now + Self.hurry
-        case .fellSilent(let number):
-            guard let index = beginLeaving(number, now) else { break }
-            tunnels[index].wasSilent = true
-            tunnels[index].isObsolete = isDialling
+        case .fellSilent(let number): if let index = beginLeaving(number, now) { tunnels[index].wasSilent = true }
         case .recordSighting(let number): recordSighting(number)
         case .ended(let number): ended(number, now)
         }
@@ -173,6 +171,14 @@ struct TunnelPlan: Sendable {
 
     private mutating func connected(_ tunnel: Tunnel, _ node: AnsweringNode) {
         isDialling = false
+
+        // A tunnel can fall silent and recover during one dial, which its node accepts as the replacement.
+        for (index, former) in tunnels.enumerated()
+        where node.id != nil && former.node == node.id && former.toldAt != .distantPast {
+            _ = beginLeaving(former.number, tunnel.since)
+            tunnels[index].isObsolete = true
+        }
+
         tunnels.append(tunnel)
         if node.id != nil { nodes = node.nodes }
         rotated = 0
