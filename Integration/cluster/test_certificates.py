@@ -56,7 +56,7 @@ class Cluster:
             *["--upstream.auth.hmac-secret-key", SECRET, "--proxy.tls.client.root-cas", str(self.roots)],
             *["--cluster.node-id", f"n{number}", "--cluster.gossip.bind-addr", self.place.gossip(number)],
             *["--cluster.gossip.keys", KEY, "--cluster.join", ",".join(others), "--grace-period", "1s"],
-            # The tests count orders. With a longer interval, a claim can take over 1 s to spread, and two nodes order.
+            # The tests count ACME orders. With slower gossip, two nodes can order the same certificate.
             *["--cluster.gossip.interval", "100ms"],
             *([] if number == DISKLESS else ["--state-dir", str(self.directory / f"state-{number}")]),
         ]
