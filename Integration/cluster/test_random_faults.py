@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from harness.usage import descriptors, eventually, rss
+from harness.usage import allocated, descriptors, eventually
 
 from .place import Namespaces
 
@@ -153,7 +153,7 @@ class Chaos:
 def sizes(scene):
     """Resident memory and open descriptors of the processes that are never restarted."""
     pids = [scene.cluster.members[0].process.pid, scene.agents[0].pid]
-    return [rss(pid) for pid in pids], [descriptors(pid) for pid in pids]
+    return [allocated(pid) for pid in pids], [descriptors(pid) for pid in pids]
 
 
 def growth(before, after):

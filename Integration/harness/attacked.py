@@ -7,7 +7,7 @@ import time
 
 from peer.client import Client, fetch
 
-from .usage import cpu, descriptors, eventually, rss
+from .usage import allocated, cpu, descriptors, eventually
 
 KIBI = 1024
 MEBI = 1 << 20
@@ -55,7 +55,7 @@ class Scene:
 
     @property
     def memory(self):
-        return [rss(process.pid) for process in self.watched]
+        return [allocated(process.pid) for process in self.watched]
 
     @property
     def open(self):

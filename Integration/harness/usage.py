@@ -11,7 +11,7 @@ import time
 
 
 def rss(pid):
-    """The resident memory in bytes."""
+    """The resident memory in bytes. For growth, use `allocated`: the kernel evicts and reloads pages of code."""
     with open(f"/proc/{pid}/statm") as file:
         return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 

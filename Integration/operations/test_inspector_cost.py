@@ -8,7 +8,7 @@ import threading
 import pytest
 from harness.cost import microseconds, rate
 from harness.ports import free_port
-from harness.usage import rss
+from harness.usage import allocated
 from support.inspector import Inspector
 
 pytestmark = [pytest.mark.alone, pytest.mark.plain("the figure is that of the inspector, not of TLS")]
@@ -49,7 +49,7 @@ def chains(piko, files):
 @pytest.mark.timeout(200)
 def test_requests_cost_next_to_nothing_more_with_the_inspector_open(chains, capsys, pytestconfig):
     (plain, plain_agent), (node, agent) = chains
-    before = rss(agent.pid)
+    before = allocated(agent.pid)
     rounds = LONG_ROUNDS if pytestconfig.getoption("long") else ROUNDS
     pairs = [
         (microseconds([plain, plain_agent], plain.proxy), microseconds([node, agent], node.proxy))
@@ -59,7 +59,7 @@ def test_requests_cost_next_to_nothing_more_with_the_inspector_open(chains, caps
     with capsys.disabled():
         shown = ", ".join(f"{one:.1f} {two:.1f}" for one, two in pairs)
         print(f"\nwithout, with the inspector (us a request): {shown}; median ratio {ratio:.3f}")
-    assert rss(agent.pid) - before < MEMORY
+    assert allocated(agent.pid) - before < MEMORY
     assert ratio <= (BOUND if pytestconfig.getoption("long") else BUSY_BOUND), pairs
 
 
@@ -70,7 +70,7 @@ def test_a_full_load_loses_at_most_5_percent_of_its_requests_with_the_inspector_
     pairs, memory = [], []
     for _ in range(LOAD_ROUNDS):
         pairs.append((rate(plain.proxy, 1), rate(node.proxy, 1)))
-        memory.append(rss(agent.pid) / MEBI)
+        memory.append(allocated(agent.pid) / MEBI)
     without, with_ = (statistics.mean(column) for column in zip(*pairs, strict=True))
     ratio = with_ / without
     with capsys.disabled():

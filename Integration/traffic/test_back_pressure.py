@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from harness.usage import rss
+from harness.usage import allocated
 from peer.client import Client
 from peer.wire import address
 
@@ -62,10 +62,10 @@ def p99(web, count=1500):
 def test_clients_that_stop_reading_use_little_memory_and_slow_no_others(web, count):
     web.serve(endless)
     calm = min(p99(web) for _ in range(2))
-    before = {"server": rss(web.node.pid), "agent": rss(web.agent.pid)}
+    before = {"server": allocated(web.node.pid), "agent": allocated(web.agent.pid)}
     socks = [stopped(web) for _ in range(count)]
     try:
-        server, agent = still(lambda: rss(web.node.pid)), still(lambda: rss(web.agent.pid))
+        server, agent = still(lambda: allocated(web.node.pid)), still(lambda: allocated(web.agent.pid))
         beside = min(p99(web) for _ in range(5))
         assert server - before["server"] <= count * MEBI, (server - before["server"]) / count
         assert agent - before["agent"] <= count * MEBI, (agent - before["agent"]) / count
@@ -87,7 +87,7 @@ def test_uploads_to_a_service_that_stops_reading_use_little_memory(web):
         conn.reply()
 
     web.serve(handler)
-    before = {"server": rss(web.node.pid), "agent": rss(web.agent.pid)}
+    before = {"server": allocated(web.node.pid), "agent": allocated(web.agent.pid)}
     count, socks = 20, []
     try:
         for _ in range(count):
@@ -103,8 +103,8 @@ def test_uploads_to_a_service_that_stops_reading_use_little_memory(web):
             except TimeoutError:
                 pass
             socks.append(client)
-        assert still(lambda: rss(web.node.pid)) - before["server"] <= count * MEBI
-        assert still(lambda: rss(web.agent.pid)) - before["agent"] <= count * MEBI
+        assert still(lambda: allocated(web.node.pid)) - before["server"] <= count * MEBI
+        assert still(lambda: allocated(web.agent.pid)) - before["agent"] <= count * MEBI
         assert web.fetch("/small").status == 200
     finally:
         gate.set()

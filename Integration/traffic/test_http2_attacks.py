@@ -7,7 +7,7 @@ import struct
 
 import pytest
 
-from harness.usage import eventually, rss
+from harness.usage import allocated, eventually
 from peer import http2_frames
 from peer.client import Client, fetch
 from peer.http2_frames import (
@@ -182,13 +182,13 @@ def test_a_small_head_that_becomes_large_is_refused(served, request_block):
 
 def test_a_small_head_that_becomes_huge_ends_the_connection(served, request_block):
     """130 KB would become 500 MB, which takes the processor some time."""
-    before = rss(served.pid)
+    before = allocated(served.pid)
     with HTTP2Client(served) as client:
         client.send(frame(HEADERS, 1, request_block + field(b"a", b"b" * 4000, 0x40), END_STREAM))
         client.send(frame(CONTINUATION, 1, b"\xbe" * 16_000) * 8)
         client.until(GOAWAY, 0)
     errors(served, "flood")
-    assert rss(served.pid) - before < 16 * MEBI
+    assert allocated(served.pid) - before < 16 * MEBI
 
 
 def test_a_head_that_never_ends_times_out(served, request_block):
@@ -217,7 +217,7 @@ def test_a_client_that_never_opens_its_window_uses_little_memory(piko, request_b
         node = piko.server()
         agent = piko.agent("http", node, "web", service.addr)
         fetch(node.proxy, "web")
-        before = [rss(process.pid) for process in (node, agent)]
+        before = [allocated(process.pid) for process in (node, agent)]
         with HTTP2Client(node, struct.pack(">HI", 4, 0)) as client:  # SETTINGS_INITIAL_WINDOW_SIZE
             unanswered = set(range(1, 101, 2))
             client.send(b"".join(complete(stream, request_block) for stream in unanswered))
@@ -225,7 +225,7 @@ def test_a_client_that_never_opens_its_window_uses_little_memory(piko, request_b
                 kind, _, stream, _ = client.frame()
                 if kind == HEADERS:
                     unanswered.remove(stream)
-            grown = [rss(process.pid) - then for process, then in zip((node, agent), before)]
+            grown = [allocated(process.pid) - then for process, then in zip((node, agent), before)]
             # Of 400 MiB. If a busy machine makes the round trip long, each stream's window doubles before it stalls.
             assert max(grown) < 64 * MEBI, grown
             assert fetch(node.proxy, "web").status == 200

@@ -11,7 +11,7 @@ import time
 
 import pytest
 
-from harness.usage import rss
+from harness.usage import allocated
 from peer import http1
 from peer.client import Client
 from peer.wire import Ended
@@ -90,11 +90,11 @@ def test_an_upload_of_60_seconds_arrives_with_default_settings(web):
 def peaks(web, done, gap=0.02):
     """The peak memory growth of server and agent until `done`."""
     pids = {"server": web.node.pid, "agent": web.agent.pid}
-    before = {name: rss(pid) for name, pid in pids.items()}
+    before = {name: allocated(pid) for name, pid in pids.items()}
     growth = dict.fromkeys(pids, 0)
     while not done.wait(gap):
         for name, pid in pids.items():
-            growth[name] = max(growth[name], rss(pid) - before[name])
+            growth[name] = max(growth[name], allocated(pid) - before[name])
     return growth
 
 
@@ -238,7 +238,7 @@ def test_a_slow_reader_slows_its_service_and_uses_no_extra_memory(web):
             written.append(MEBI)
 
     web.serve(handler)
-    before = rss(web.node.pid), rss(web.agent.pid)
+    before = allocated(web.node.pid), allocated(web.agent.pid)
     with Client(web.proxy, 30) as client:
         client.request(web.endpoint).head()
         size = -1
@@ -246,7 +246,7 @@ def test_a_slow_reader_slows_its_service_and_uses_no_extra_memory(web):
             size = len(written)
             time.sleep(0.3)
         assert size < 40
-        assert rss(web.node.pid) - before[0] < 8 * MEBI and rss(web.agent.pid) - before[1] < 8 * MEBI
+        assert allocated(web.node.pid) - before[0] < 8 * MEBI and allocated(web.agent.pid) - before[1] < 8 * MEBI
         left = 64 * MEBI
         while left:
             left -= len(client.wire.read_some())

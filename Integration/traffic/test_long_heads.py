@@ -8,7 +8,7 @@ import contextlib
 import pytest
 
 from harness.ports import free_port
-from harness.usage import eventually, rss
+from harness.usage import allocated, eventually
 from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.server import FakeServer, ask
@@ -66,7 +66,7 @@ def node(piko, service):
     )
     piko.agent("http", node, "good", service.addr, "--access-log.disable")
     assert long_is_served(node)
-    node.before = rss(node.pid)
+    node.before = allocated(node.pid)
     return node
 
 
@@ -77,7 +77,7 @@ def long_is_served(node):
 
 
 def grown(process):
-    return rss(process.pid) - process.before
+    return allocated(process.pid) - process.before
 
 
 def refused(node):
@@ -149,7 +149,7 @@ def test_unfinished_heads_from_a_server_use_a_limited_amount_of_agent_memory(pik
         agent = piko.agent("http", server.url, "web", service.addr, "--server.enabled", "--server.bind-addr", addr)
         session = server.tunnel()
         assert ask(session.open(), headers=[("X-Long", LONG.decode())]).status == 200
-        agent.before = rss(agent.pid)
+        agent.before = allocated(agent.pid)
         ids = range(10_000, 13_200, 2)
         for id in ids:
             session.send_frame(DATA, SYN, id, body=head("web")[:INITIAL])  # fills the whole window at once

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness.usage import descriptors, eventually, rss
+from harness.usage import allocated, descriptors, eventually
 from peer.client import Client, fetch
 from peer.service import Service
 from peer.wire import Wire, connect
@@ -131,12 +131,12 @@ def soak(piko, seconds):
         threads = [threading.Thread(target=mix.run, args=(seed,), daemon=True) for seed in range(8)]
         [thread.start() for thread in threads]
         time.sleep(seconds / 4)  # pools and windows have reached their size after this
-        sizes = [rss(process.pid) for process in processes]
+        sizes = [allocated(process.pid) for process in processes]
         time.sleep(seconds * 3 / 4)
         mix.stop.set()
         [thread.join(20) for thread in threads]
         assert not mix.failures, (len(mix.failures), mix.done, mix.failures[:5])
-        grown = [rss(process.pid) - size for process, size in zip(processes, sizes)]
+        grown = [allocated(process.pid) - size for process, size in zip(processes, sizes)]
         assert max(grown) < 4 * MEBI, grown
         service.drop()
         eventually(lambda: all(descriptors(process.pid) < 60 for process in processes), what="descriptors given back")

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 from harness.tokens import SECRET
-from harness.usage import eventually, rss, sockets
+from harness.usage import allocated, eventually, sockets
 from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.service import Service
@@ -54,10 +54,10 @@ def test_a_client_that_never_reads_uses_little_memory_and_is_disconnected(piko, 
         node = piko.server("--proxy.http.idle-timeout", "3s", "--proxy.access-log.disable", *flags)
         agent = piko.agent("http", node, "web", service.addr, "--access-log.disable")
         fetch(node.proxy, endpoint)
-        before, idle = [rss(process.pid) for process in (node, agent)], sockets(node.pid)
+        before, idle = [allocated(process.pid) for process in (node, agent)], sockets(node.pid)
         clients = [flood(node.proxy, endpoint) for _ in range(3)]
         assert all(sent < 48 * MEBI for _, sent in clients), "everything was taken"
-        grown = [rss(process.pid) - then for process, then in zip((node, agent), before)]
+        grown = [allocated(process.pid) - then for process, then in zip((node, agent), before)]
         assert max(grown) < MOST, grown
         if endpoint == "nobody":
             eventually(
@@ -72,10 +72,10 @@ def test_a_client_that_never_reads_uses_little_memory_and_is_disconnected(piko, 
 @pytest.mark.timeout(120)
 def test_an_admin_client_that_never_reads_uses_little_memory(piko):
     node = piko.server()
-    before = rss(node.pid)
+    before = allocated(node.pid)
     clients = [flood(node.admin, "", "/health") for _ in range(3)]
     assert all(sent < 48 * MEBI for _, sent in clients), "everything was taken"
-    assert rss(node.pid) - before < MOST
+    assert allocated(node.pid) - before < MOST
     assert node.ask("/health").status == 200
     for client, _ in clients:
         client.close()

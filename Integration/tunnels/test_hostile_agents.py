@@ -9,7 +9,7 @@ from collections import namedtuple
 
 import pytest
 
-from harness.usage import cpu, eventually, rss, sockets
+from harness.usage import allocated, cpu, eventually, sockets
 from peer import yamux
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -359,7 +359,7 @@ def test_a_flood_of_empty_frames_and_pings_does_not_stall_the_node(arena):
 def test_an_agent_that_never_grants_window_stalls_only_itself(arena):
     arena.expected = Counts(requests=8)
     with FakeAgent(arena.node.upstream, "bad", manual=True, grants=False) as agent:
-        before = rss(arena.node.pid)
+        before = allocated(arena.node.pid)
         clients = []
         for _ in range(8):
             client = Client(arena.node.proxy)
@@ -372,7 +372,7 @@ def test_an_agent_that_never_grants_window_stalls_only_itself(arena):
             except (TimeoutError, OSError):
                 pass
             arena.good()
-        assert rss(arena.node.pid) - before < 8 * 2 * MEBI
+        assert allocated(arena.node.pid) - before < 8 * 2 * MEBI
         got = sum(1 for f in agent.session.frames if f.type == DATA)
         assert got and agent.session.violations == []  # the node did not exceed the agent's windows
         for client in clients:
@@ -383,14 +383,14 @@ def test_10000_streams_opened_by_an_agent_are_refused(arena):
     """Agents must not open streams, so each one is reset."""
     arena.expected = Counts(streams=10_000)
     with arena.bad() as agent:
-        before = rss(arena.node.pid)
+        before = allocated(arena.node.pid)
         try:
             for at in range(0, 10_000, 500):
                 agent.ws.send(b"".join(yamux.encode(WINDOW, SYN, 2 * n + 1, 0) for n in range(at, at + 500)))
         except OSError:
             pass
         agent.session.wait(lambda: sum(1 for f in agent.session.frames if f.flags & RST) >= 10_000, 20)
-        assert rss(arena.node.pid) - before < 16 * MEBI
+        assert allocated(arena.node.pid) - before < 16 * MEBI
 
 
 def test_an_agent_that_never_reads_does_not_affect_others(arena):
@@ -399,7 +399,7 @@ def test_an_agent_that_never_reads_does_not_affect_others(arena):
     # By default the node closes a silent tunnel after 4 s. A busy machine takes longer to connect the clients.
     long_timeout = [("User-Agent", "piko/1"), ("x-piko-lost-timeout", "600000")]
     ws = dial_tunnel(arena.node.upstream, "bad", long_timeout)
-    before = rss(arena.node.pid)
+    before = allocated(arena.node.pid)
     clients = [Client(arena.node.proxy, 3).request("bad", method="POST", body=b"b" * 100_000) for _ in range(50)]
     flood = yamux.encode(PING, SYN, 0, 1) * 50_000
     ws.wire.settimeout(5)
@@ -410,7 +410,7 @@ def test_an_agent_that_never_reads_does_not_affect_others(arena):
         pass
     for _ in range(20):
         arena.good()
-    assert rss(arena.node.pid) - before < 32 * MEBI
+    assert allocated(arena.node.pid) - before < 32 * MEBI
     for client in clients:
         client.close()
     ws.reset()
@@ -429,10 +429,10 @@ def test_an_endless_response_head_is_a_502_and_uses_little_memory(arena):
 
     with FakeAgent(arena.node.upstream, "bad", handler):
         eventually(lambda: arena.node.listeners("bad"))
-        before = rss(arena.node.pid)
+        before = allocated(arena.node.pid)
         assert fetch(arena.node.proxy, "bad").status == 502
         assert len(sent) < 100
-        assert rss(arena.node.pid) - before < 16 * MEBI
+        assert allocated(arena.node.pid) - before < 16 * MEBI
 
 
 def test_a_response_head_that_arrives_too_slowly_is_a_504(piko):

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from harness.ports import free_port
-from harness.usage import cpu, descriptors, eventually, rss
+from harness.usage import allocated, cpu, descriptors, eventually
 from peer import yamux
 from peer.client import fetch
 from peer.server import FakeServer, ask
@@ -276,13 +276,13 @@ def test_streams_without_window_stall_only_themselves(arena):
             else echo(conn, head)
         )
     )
-    before = rss(arena.agent.pid)
+    before = allocated(arena.agent.pid)
     streams = [session.open() for _ in range(8)]
     for stream in streams:
         stream.sendall(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
     session.wait(lambda: all(stream.received == INITIAL for stream in streams), 60)
     arena.works()
-    assert rss(arena.agent.pid) - before < 8 * 2 * MEBI
+    assert allocated(arena.agent.pid) - before < 8 * 2 * MEBI
     assert all(stream.received == INITIAL for stream in streams) and session.violations == []
     for stream in streams:
         stream.reset()
@@ -292,7 +292,7 @@ def test_streams_without_window_stall_only_themselves(arena):
 @pytest.mark.slow
 def test_10000_streams_at_once_are_answered_or_refused(arena):
     session = arena.session
-    before, files = rss(arena.agent.pid), descriptors(arena.agent.pid)
+    before, files = allocated(arena.agent.pid), descriptors(arena.agent.pid)
     ids = range(10_000, 30_000, 2)
     for at in range(0, 10_000, 500):
         quietly(lambda: session.ws.send(b"".join(yamux.encode(WINDOW, SYN, id, 0) for id in ids[at : at + 500])))
@@ -303,7 +303,7 @@ def test_10000_streams_at_once_are_answered_or_refused(arena):
         }
 
     session.wait(lambda: session.over or len(session.frames) >= 10_000 and len(answered()) == 10_000, 30)
-    assert rss(arena.agent.pid) - before < 200 * MEBI
+    assert allocated(arena.agent.pid) - before < 200 * MEBI
     for at in range(0, 10_000, 500):
         quietly(lambda: session.ws.send(b"".join(yamux.encode(WINDOW, RST, id, 0) for id in ids[at : at + 500])))
     session.next_id = 40_000
