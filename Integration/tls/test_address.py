@@ -170,6 +170,12 @@ def test_a_token_is_all_that_the_other_machine_needs(piko, service, home, host):
     assert fetch(forward(piko, env=home).addr, "db").body == b"hello"
 
 
+def test_an_agent_beside_the_server_offers_no_url_that_the_pin_does_not_cover(piko, server, service):
+    process = agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"))
+    connected = process.wait_line(lambda line: line["msg"] == "connected to server")
+    assert (connected["url"], connected.get("public_url")) == (server.url, None)
+
+
 def test_a_host_name_serves_agents_even_if_an_endpoint_has_its_first_label(piko, service):
     port = free_port()
     server = Server(piko, "one", port=port, address=f"VPS.localhost:{port}").start()

@@ -31,10 +31,11 @@ extension ServerNode {
     }
 
     /// The proxy port's localhost URL, if the agent runs on this machine and the server has no domain; else nil.
+    /// Also nil with `address`, because a token's pin applies only to the token's URL.
     private func localhostProxyURL(for peer: SocketAddress) -> PublicURL? {
         let proxy = configuration.proxy
         guard HostClassifier.isLocalhost(peer.host), proxy.domains.isEmpty, proxy.bindAddr.port > 0,
-            HostClassifier.isWildcardOrLocalhost(proxy.bindAddr.host)
+            HostClassifier.isWildcardOrLocalhost(proxy.bindAddr.host), configuration.address == nil
         else { return nil }
         return PublicURL(localPort: proxy.bindAddr.port, scheme: proxy.tls.cert.isEmpty ? .http : .https)
     }
