@@ -375,16 +375,16 @@ def pebble(machine, certificates, directory):
             process.kill()
 
 
-def follow_the_pages(machine, directory):
+def follow_the_pages(machine, directory, source=ROOT):
     """Does what the pages say about a server, its first agent and a device. Returns the command of a request.
 
     The certificates are of another authority, and the admin port takes the place of the service."""
     assert machine.sh("stat -c '%U %G %a' /etc/piko") == "root piko 750\n"
-    [configure] = commands("use-cases/single-server.md", "1. Write the configuration")
-    [start] = commands("use-cases/single-server.md", "2. Start the server")
+    [configure] = commands("use-cases/single-server.md", "1. Write the configuration", source)
+    [start] = commands("use-cases/single-server.md", "2. Start the server", source)
     machine.sh(f"{configure}echo 'acme: {{directory: {directory}}}' >> /etc/piko/server.yaml")
     assert machine.sh(start).endswith("ready\n")
-    token, agent, request = commands("use-cases/single-server.md", "3. Connect the first agent")
+    token, agent, request = commands("use-cases/single-server.md", "3. Connect the first agent", source)
     machine.sh(token)
     service = " 8002 --connect.tls.root-cas roots.pem "
     machine.sh(agent.replace(" 3000 ", service))
@@ -393,7 +393,7 @@ def follow_the_pages(machine, directory):
     request = request.replace("curl", "curl -fsS --cacert roots.pem").replace(".com/", ".com/ready")
     machine.sh(request)
     assert "my-app" in machine.sh("piko server status agents")
-    key, enrol = steps("device-fleets")[:2]
+    key, enrol = steps("device-fleets", source)[:2]
     machine.sh(key + enrol.replace(":3000", ":8002").replace("connect:", "connect:\n  tls: {root_cas: roots.pem}"))
     log = "journalctl -u piko-agent@device -o cat"
     eventually(lambda: "connected to server" in machine.sh(log), 60, "the device")
@@ -459,7 +459,8 @@ def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
 @pytest.mark.parametrize("old, commit", [
     ("0.3.0", RELEASE_0_3_0), ("0.4.0", RELEASE_0_4_0), ("0.5.0", RELEASE_0_5_0), ("0.6.0", RELEASE_0_6_0)])
 def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path, old, commit):
-    shutil.copy(next(checkout_with_packages(commit).glob(".build/dist/*.deb")), machine.root / "root/old.deb")
+    source = checkout_with_packages(commit)
+    shutil.copy(next(source.glob(".build/dist/*.deb")), machine.root / "root/old.deb")
     install_old = "apt-get install -y --allow-downgrades ./old.deb"
     machine.sh(install_old)
 
@@ -468,7 +469,7 @@ def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, 
         return re.findall(r'"version": ?"(.*?)"', rows)
 
     with pebble(machine, authority, tmp_path) as directory:
-        request = follow_the_pages(machine, directory)
+        request = follow_the_pages(machine, directory, source)  # today's pages may use newer syntax
         tunnels, new = len(versions()), run(binary(), "--version").split()[-1]
         assert tunnels >= 2, "an agent and a device"
         for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, old)):
