@@ -493,6 +493,35 @@ def test_a_get_at_a_paused_node_is_hedged_and_keeps_its_first_attempt(three):  #
 
 
 @pytest.mark.slow
+def test_a_paused_node_that_reports_an_unresponsive_tunnel_cancels_no_hedged_get(three):  # noqa: F811
+    front, others, services, agents = three
+    gate, arrivals = threading.Event(), []
+
+    def hold(number, conn, _):
+        arrivals.append(number)
+        gate.wait(60)
+        conn.reply(200, b"%d" % number)
+
+    for number, service in enumerate(services):
+        service.fresh(functools.partial(hold, number))
+    with Client(front.proxy, 30).request("web") as client:
+        eventually(lambda: len(arrivals) == 1)
+        first, second = arrivals[0], 1 - arrivals[0]
+        others[first].signal(signal.SIGSTOP)
+        agents[first].signal(signal.SIGSTOP)
+        try:
+            eventually(lambda: len(arrivals) == 2)
+            others[first].signal(signal.SIGCONT)
+            eventually(lambda: "upstream silent" in others[first].log)
+            time.sleep(1)  # time for a third delivery
+            gate.set()
+            assert (client.response().body, arrivals) == (b"%d" % second, [first, second])
+        finally:
+            others[first].signal(signal.SIGCONT)
+            agents[first].signal(signal.SIGCONT)
+
+
+@pytest.mark.slow
 @pytest.mark.plain("the relay has no certificate")
 def test_a_get_on_a_dropped_session_dials_the_same_peer_again(piko, service):
     with Link(None) as link:

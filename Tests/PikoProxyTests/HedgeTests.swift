@@ -25,6 +25,19 @@ import Testing
         }
     }
 
+    @Test func aReportEndsBeforeTheResponseThatFollowsIt() throws {
+        func length(_ text: String) -> Int? { Array(text.utf8).withUnsafeBytes(Hedge.lengthOfReport) }
+
+        var request = ProxyRequest()
+        request.traits.hearsSilence = true
+        request.isForwarded = true
+        let head = Hedge.makeReport(for: &request)
+        let report = try #require(head).text
+        #expect(length(report + "HTTP/1.1 200 OK\r\n\r\n") == report.utf8.count)
+        #expect(length(String(report.dropLast())) == nil)
+        #expect(length("HTTP/1.1 102 Processing\r\n\r\n") == nil)
+    }
+
     @Test func onlyANodeThatAsksForItIsToldOfTheSilence() {
         var request = ProxyRequest()
         request.traits.hearsSilence = true

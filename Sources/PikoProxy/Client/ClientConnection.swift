@@ -137,9 +137,14 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
     package func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
         if connection === upstream.connection { return isTCPStream ? readTargetDialResult(bytes) : readResponse(bytes) }
         guard connection === downstream else {
-            if connection === hedge.silent?.connection, Hedge.wins(with: bytes, whileOtherIs: request.exchange.phase) {
-                handle(.silentHeard)
-                return connection === upstream.connection ? readResponse(bytes) : bytes.count
+            if connection === hedge.silent?.connection {
+                // A peer's report of silence asks for a copy, so it must not cancel the one that was sent.
+                let mayReport = request.exchange.phase == .waiting && hedge.silent?.pool?.isOfNode == true
+                if mayReport, let length = Hedge.lengthOfReport(in: bytes) { return length }
+                if Hedge.wins(with: bytes, whileOtherIs: request.exchange.phase) {
+                    handle(.silentHeard)
+                    return connection === upstream.connection ? readResponse(bytes) : bytes.count
+                }
             }
             dropSpareUpstream(connection)
             return bytes.count
