@@ -138,7 +138,7 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
         if connection === upstream.connection { return isTCPStream ? readTargetDialResult(bytes) : readResponse(bytes) }
         guard connection === downstream else {
             if connection === hedge.silent?.connection {
-                // A peer's report of silence asks for a copy, so it must not cancel the one that was sent.
+                // A peer's report of an unresponsive tunnel is no response, so it must not cancel the hedged copy.
                 let mayReport = request.exchange.phase == .waiting && hedge.silent?.pool?.isOfNode == true
                 if mayReport, let length = Hedge.lengthOfReport(in: bytes) { return length }
                 if Hedge.wins(with: bytes, whileOtherIs: request.exchange.phase) {

@@ -44,7 +44,7 @@ struct Hedge {
         return "HTTP/1.1 102 Processing\r\nx-piko-silence: 1\r\nx-piko-search: \(progress)\r\n\r\n"
     }
 
-    /// The length of the report at the start of these bytes; nil if they do not begin with a complete report.
+    /// The length of the head from `makeReport` that these bytes begin with; nil if it is absent or incomplete.
     static func lengthOfReport(in bytes: UnsafeRawBufferPointer) -> Int? {
         guard bytes.starts(with: "HTTP/1.1 102 Processing\r\nx-piko-silence: 1\r\n".utf8) else { return nil }
         return bytes.indices.first { bytes[$0...].starts(with: "\r\n\r\n".utf8) }.map { $0 + 4 }
