@@ -4,7 +4,13 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness.builds import release_0_3_0, release_0_4_0, release_0_5_0, release_0_6_0
+from harness.builds import (
+    release_0_3_0,
+    release_0_4_0,
+    release_0_5_0,
+    release_0_6_0,
+    release_0_7_0,
+)
 from harness.piko import binary
 from harness.scale import ADMIN, GOSSIP, PROXY, ScaleCluster, request, run, wait_for
 from harness.stand_ins import endpoint, sign
@@ -27,6 +33,7 @@ PEERS = [
     pytest.param(release_0_4_0, marks=BUILDS),
     pytest.param(release_0_5_0, marks=BUILDS),
     pytest.param(release_0_6_0, marks=BUILDS),
+    pytest.param(release_0_7_0, marks=BUILDS),
 ]
 
 

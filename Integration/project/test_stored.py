@@ -34,7 +34,7 @@ STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
 RELEASES = {
     "896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385, "9ec24a4e": 1798767426,
-    "78a0b5f6": 1798841337, "2fa2d165": 1798927374,
+    "78a0b5f6": 1798841337, "2fa2d165": 1798927374, "31f96115": 1799074714,
 }
 
 
@@ -192,3 +192,23 @@ def test_a_kept_token_still_outlives_its_secret(piko, stored):
     folder = stored[0] / "rotated"
     node = piko.server("--secret-file", folder / "secret", "--state-dir", folder / "state", env=stored[1])
     dial_tunnel(node.upstream, "acme-web", [bearer((folder / "acme").read_text().strip())]).close()
+
+
+@pytest.mark.parametrize("stored", list(RELEASES)[7:], indirect=True)
+def test_the_key_of_an_address_still_matches_the_pins_of_its_tokens_and_logins(piko, service, stored):
+    folder, port = stored[0] / "pinned", free_port()
+    for name in ("server.yaml", "login"):
+        (folder / name).write_text((folder / name).read_text().replace("/etc/piko", str(folder)).replace(":12443", f":{port}"))
+    (folder / "piko").mkdir()
+    (folder / "login").rename(folder / "piko/login").chmod(0o600)
+    env = {**stored[1], "XDG_CONFIG_HOME": str(folder)}
+    ports = [f"--{name}.bind-addr=127.0.0.1:{free_port()}" for name in ("upstream", "admin", "cluster.gossip")]
+    piko.start(PikoProcess, "server", ["server", "--config.path", folder / "server.yaml", *ports], env=env)
+
+    pin = jwt.decode((folder / "agent").read_text().strip(), options={"verify_signature": False})["piko_pin"]
+    flags = ["--connect.token-file", folder / "agent", "--connect.tls.pin", pin]
+    agent = piko.agent("tcp", f"https://127.0.0.1:{port}", "db", service.addr, *flags, env=stored[1])
+    agent.wait_line(lambda line: line["msg"] == "connected to server")
+    local = free_port()
+    piko.until(piko.start(PikoProcess, "forward", ["forward", local, "db"], env=env), lambda: has_listener(local))
+    assert fetch(f"127.0.0.1:{local}", "db").body == b"hello"
