@@ -478,7 +478,13 @@ def test_init_keeps_the_key_when_the_address_is_corrected(piko):
     for address in ("https://192.0.2.1", "0.0.0.0", "::", "443", ":443", "192.0.2", "192.0.2.1:0", "a/b", "a,b", ""):
         assert "expected an IP address" in failed(piko.run("server", "init", piko.directory / "x", "--address", address))
     assert "'piko server init --address'" in failed(piko.run("server", "--address", "192.0.2.1"))
-    assert "did you mean --address" in failed(piko.run("server", "init", "192.0.2.1", cwd=piko.directory))
+
+
+@pytest.mark.parametrize(("words", "is_warned"), [("192.0.2.1", True), ("192.0.2.1 --address 192.0.2.1", False), ("v1.2", False)])
+def test_init_writes_a_directory_that_is_named_like_an_address(piko, words, is_warned):
+    done = piko.run("server", "init", *words.split(), cwd=piko.directory)
+    assert "wrote" in succeeded(done) and (piko.directory / words.split()[0] / "server.yaml").exists()
+    assert ("did you mean --address 192.0.2.1?" in done.log) == is_warned
 
 
 @pytest.mark.slow

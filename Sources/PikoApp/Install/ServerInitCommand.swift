@@ -30,8 +30,8 @@ struct ServerInitCommand: KeyedCommand {
 
         var loaded = try ServerRun.read(arguments, ServerConfiguration.keys, help)
         if loaded.rest.count > 1 { throw CommandExit.unexpected(loaded.rest[1]) }
-        if let word = loaded.rest.first, NumericAddress(word) != nil {
-            throw CommandExit.failure("FOLDER: got an IP address; did you mean --address \(word)?")
+        if let word = loaded.rest.first, NumericAddress(word) != nil, loaded.configuration.address == nil {
+            Console.writeError("piko: warning: FOLDER is an IP address; did you mean --address \(word)?\n")
         }
         guard loaded.file.path.isEmpty else { throw CommandExit.failure("--config.path: expected FOLDER instead") }
         let usual = XDGUserFolder.isRoot ? LocalServerLocator.systemFolder : XDGUserFolder.configuration.path
