@@ -8,6 +8,7 @@ import pytest
 from harness.blackhole import DETACH_FILTER, drop_packets
 from harness.ports import free_port
 from harness.process import PikoProcess
+from harness.usage import eventually
 from peer.client import fetch
 from peer.link import Link
 from peer.service import Service, reply
@@ -55,6 +56,50 @@ def test_a_command_fails_unless_a_session_has_opened(piko, retries, status):
         forward.wait_line(lambda line: line["msg"] == "endpoint not reached")
         service.listener.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
         assert forward.wait() == status
+
+
+# Like MySQL's client, it sends nothing before the server's greeting.
+GREETED = """
+import os, socket, sys
+while True:
+    try:
+        sys.exit(print(socket.create_connection((os.environ["PIKO_HOST"], int(os.environ["PIKO_PORT"]))).recv(5).decode()))
+    except OSError:
+        if sys.argv[1] == "once":
+            raise
+"""
+
+
+@pytest.mark.parametrize(("tries", "status", "out"), [("once", 1, ""), ("until it is up", 0, "hello\n")])
+def test_a_pipeline_hides_no_database_that_is_down(piko, tries, status, out):
+    node = piko.server()
+    with socket.create_server(("127.0.0.1", free_port())) as database:
+        address = database.getsockname()
+    piko.agent("tcp", node, "db", f"127.0.0.1:{address[1]}")
+    pipeline = "sh", "-c", '"$@" | cat', "sh", sys.executable, "-c", GREETED, tries
+    forward = piko.start(PikoProcess, "forward", ["forward", "db", "--connect.url", node.proxy_url, *piko.dialling, "--", *pipeline])
+    forward.checked = True
+    if status == 0:
+        eventually(lambda: "endpoint not reached" in forward.log)
+        with socket.create_server(address) as database, database.accept()[0] as connection:
+            connection.sendall(b"hello")
+            forward.wait()
+    assert (forward.wait(), forward.out) == (status, out)
+    assert ("none of its sessions opened" in forward.log) == bool(status)
+
+
+@pytest.mark.parametrize("linger", [0, 1], ids=["close", "reset"])
+def test_a_port_check_that_leaves_before_its_session_opens_succeeds(piko, service, linger):
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    script = (
+        "import os, socket, struct\n"
+        "client = socket.create_connection((os.environ['PIKO_HOST'], int(os.environ['PIKO_PORT'])))\n"
+        f"client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack('ii', {linger}, 0))\n"
+        "client.close()\n"
+    )
+    done = piko.run("forward", "db", "--connect.url", node.proxy_url, *piko.dialling, "--", sys.executable, "-c", script)
+    assert done.child.returncode == 0, done.log
 
 
 FALLBACK = """

@@ -10,10 +10,10 @@ import Testing
         var losses = UploadLosses()
         let first = losses.accept()
         losses.record(.opened, of: losses.accept())
-        losses.record(.notOpened(hasClientEnded: true), of: first)
+        losses.record(.notOpened, of: first)
         #expect(losses.count == 0)
 
-        losses.record(.notOpened(hasClientEnded: true), of: losses.accept())
+        losses.record(.notOpened, of: losses.accept())
         #expect(losses.count == 1)
     }
 }

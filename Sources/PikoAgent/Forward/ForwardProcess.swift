@@ -24,7 +24,7 @@ public final class ForwardProcess {
     }
 
     /// Blocks until SIGTERM or SIGINT arrives, then returns 0; with a command, until that ends, and returns its status.
-    /// Returns 1 if it cannot listen on a port, or has lost bytes of a command that succeeded.
+    /// Returns 1 if it cannot listen on a port, or if a command succeeded, but got no session or lost bytes.
     public func run() -> Int32 {
         let frame = ProcessFrame<ForwardLoop, ForwardControl>(
             failed: .forwardFailed, log: log, gracePeriod: { [live] in live.current.gracePeriod },
@@ -58,10 +58,12 @@ public final class ForwardProcess {
                 }
             }
         }
-        guard shared.commandStatus == 0, shared.lostUploads > 0 else { return shared.commandStatus ?? status }
+        guard shared.commandStatus == 0, let failure = shared.sessionFailure else {
+            return shared.commandStatus ?? status
+        }
         log.write(.error, .forwardFailed) {
-            $0.add("error", "the command succeeded, but the agent has not acknowledged all of its bytes")
-            $0.add("connections", shared.lostUploads)
+            $0.add("error", "the command succeeded, but \(failure.reason)")
+            $0.add("connections", failure.connections)
         }
         return 1
     }

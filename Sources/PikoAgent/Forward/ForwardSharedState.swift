@@ -64,8 +64,10 @@ final class ForwardSharedState: Sendable {
             onEvent: { event in self.uploadLosses.withLock { $0[endpoint]?.record(event, of: number) } })
     }
 
-    /// The number of the command's connections whose last bytes did not reach the agent.
-    var lostUploads: Int { uploadLosses.withLock { UploadLosses.total(of: $0.values) } }
+    /// What has gone wrong with the command's connections; nil if nothing has.
+    var sessionFailure: (reason: String, connections: Int)? {
+        uploadLosses.withLock { UploadLosses.failure(of: $0.values) }
+    }
 
     /// Sets the exit status of a forward with a command. Only the first call has an effect.
     func setExitStatus(_ status: Int32) { exitStatus.withLock { $0 = $0 ?? status } }

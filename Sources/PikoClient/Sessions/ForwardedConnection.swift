@@ -90,6 +90,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     private func join(_ socket: Connection) {
+        upload?.sessionDidOpen()
         guard !client.isClosing else {
             socket.abort()
             return end(.cancelled)

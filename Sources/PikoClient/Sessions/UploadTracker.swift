@@ -28,8 +28,8 @@ package struct UploadProgress: Equatable, Sendable {
 package struct UploadLosses: Sendable {
     package enum Event: Sendable {
         case opened
-        /// A session with bytes has not opened, while the command was running.
-        case notOpened(hasClientEnded: Bool)
+        /// A session has not opened, after its client had sent bytes and ended. The command was still running.
+        case notOpened
         case lost
     }
 
@@ -38,18 +38,21 @@ package struct UploadLosses: Sendable {
     /// The failed connections after `lastOpened`. A later connection that opens counts as their retry.
     private var notOpened: [Int] = []
     private var lastOpened: Int = 0
-    /// The failed connections whose clients were still open, and so have got the reset.
-    private var reset: Int = 0
 
     package init() {}
 
     /// The losses that their clients cannot have noticed.
     var count: Int { lost + notOpened.count }
 
-    /// The losses of a whole command. After a reset, it can fall back to any other session, even of another endpoint.
-    package static func total(of endpoints: some Collection<Self>) -> Int {
-        let hasOpened: Bool = endpoints.contains { $0.lastOpened > 0 }
-        return endpoints.reduce(0) { $0 + $1.count + (hasOpened ? 0 : $1.reset) }
+    /// Why a command that succeeded has failed; nil if it has not. After a reset, a command can fall back to any other
+    /// session, even of another endpoint.
+    package static func failure(of endpoints: some Collection<Self>) -> (reason: String, connections: Int)? {
+        let accepted: Int = endpoints.reduce(0) { $0 + $1.accepted }
+        if accepted > 0, !endpoints.contains(where: { $0.lastOpened > 0 }) {
+            return ("none of its sessions opened", accepted)
+        }
+        let lost: Int = endpoints.reduce(0) { $0 + $1.count }
+        return lost > 0 ? ("the agent has not acknowledged all of its bytes", lost) : nil
     }
 
     /// Returns the number of a new connection.
@@ -63,8 +66,7 @@ package struct UploadLosses: Sendable {
         case .opened:
             lastOpened = max(lastOpened, number)
             notOpened.removeAll { $0 < number }
-        case .notOpened(hasClientEnded: true): if number > lastOpened { notOpened.append(number) }
-        case .notOpened(hasClientEnded: false): reset += 1
+        case .notOpened: if number > lastOpened { notOpened.append(number) }
         case .lost: lost += 1
         }
     }
@@ -98,9 +100,10 @@ package final class UploadTracker {
         if case .dialing = state { state = .dialing(hasBytes: true) }
     }
 
+    func sessionDidOpen() { onEvent(.opened) }
+
     func relayDidStart(_ relay: Relay) {
         state = .relaying(relay)
-        onEvent(.opened)
         let isEndToEnd = relay.second.unacknowledged?.isEndToEnd == true
         relay.onFailure = { [weak self, unowned relay] error in
             // A resumable session survives resets on its path, so a reset comes from the service or from the client.
@@ -119,7 +122,7 @@ package final class UploadTracker {
     func sessionDidFail(hasClientEnded: Bool = false) {
         switch state {
         case .dialing(let hasBytes):
-            if hasBytes { onEvent(hasClientExited() ? .lost : .notOpened(hasClientEnded: hasClientEnded)) }
+            if hasBytes, hasClientExited() { onEvent(.lost) } else if hasBytes, hasClientEnded { onEvent(.notOpened) }
         case .relaying(let relay):
             if relay.second.unacknowledged?.count != 0, relay.hasFirstEnded || hasClientExited() { onEvent(.lost) }
         case .finished: break
