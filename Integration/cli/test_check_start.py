@@ -2,7 +2,9 @@
 # `--config.check-start` fails where a start fails, and passes beside the running process.
 
 import json
+import os
 import socket
+import types
 
 import pytest
 from harness.ports import free_port
@@ -49,6 +51,25 @@ def test_the_check_creates_nothing_and_passes_beside_the_running_server(piko, ru
     assert run(*words, CHECK).out == VALID and not (tmp_path / "state").exists()
     piko.start(PikoProcess, "server", words, cwd=tmp_path).wait_line(lambda line: "proxy_addr" in line)
     assert run(*words, CHECK).out == VALID
+
+
+@pytest.mark.require("root")
+@pytest.mark.plain("the other user cannot read the certificates")
+def test_the_check_names_the_ports_that_the_server_of_another_user_may_have(piko):
+    user, node = types.SimpleNamespace(pw_uid=400_000 + os.getpid(), pw_gid=65534), piko.server()
+    own = piko.forward(node, "db", user=user)
+
+    def check(addr):
+        ports = [word for port in ("upstream", "admin", "cluster.gossip") for word in (f"--{port}.bind-addr", local())]
+        return piko.run("server", CHECK, "--proxy.bind-addr", addr, *ports, user=user)
+
+    done = check(node.proxy)
+    (warning,) = done.lines()
+    assert (done.out, warning["msg"], warning["key"], warning["addr"]) == (VALID, "port not checked", "proxy.bind_addr", node.proxy)
+    done = check(local())
+    assert (done.out, done.log) == (VALID, "")
+    done = check(own.addr)
+    assert done.child.returncode == 1 and "address already in use" in done.log
 
 
 @pytest.mark.parametrize(

@@ -136,7 +136,7 @@ struct AgentLine {
         let configuration = try StayingCommand.configuration(
             AgentConfiguration.keys, defaults: AgentConfiguration(), logging: \.log,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
-            checkStart: { try Features.runAgentStartupChecks($0, findsServices: findsServices) },
+            checkStart: { agent, _ in try Features.runAgentStartupChecks(agent, findsServices: findsServices) },
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try new.checkReloadKeepsRestrictions(from: current)
                 try NamedFiles.checkTokens(new, insteadOf: current)

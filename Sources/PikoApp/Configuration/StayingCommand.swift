@@ -21,7 +21,7 @@ enum StayingCommand {
         logging: KeyPath<Configuration, LogConfiguration>,
         check: (Configuration, Log) throws(ConfigurationError) -> Void = { _, _ in },
         checkInstead: (Configuration) throws -> Void = { _ in },
-        checkStart: (Configuration) throws -> Void = { _ in },
+        checkStart: (Configuration, Log) throws -> Void = { _, _ in },
         checkAgain: @escaping (_ new: Configuration, _ current: Configuration) throws(ConfigurationError) -> Void = {
             _, _ in
         },
@@ -31,7 +31,7 @@ enum StayingCommand {
         let log = Log(sink: LogSink(configuration: loaded.configuration[keyPath: logging]))
         try check(loaded.configuration, log)
         if loaded.file.isOnlyChecked { try checkInstead(loaded.configuration) }
-        if loaded.file.checkStart { try checkStart(loaded.configuration) }
+        if loaded.file.checkStart { try checkStart(loaded.configuration, log) }
         try loaded.endIfOnlyChecked(log)
         loaded.warn(log)
         return LiveConfiguration(

@@ -39,7 +39,7 @@ struct Forward: Command {
             ForwardConfiguration.keys, defaults: ForwardConfiguration(), logging: \.log,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
             checkInstead: ForwardProcess.checkPorts,
-            checkStart: ForwardProcess.checkProxyPort,
+            checkStart: { configuration, _ in try ForwardProcess.checkProxyPort(configuration) },
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try NamedFiles.checkTokens(new, insteadOf: current)
                 try new.connect.checkReloadKeepsServer(of: current.connect)

@@ -8,12 +8,12 @@ import PikoEngine
 import PikoRuntime
 
 extension ServerProcess {
-    public static func runPreflightChecks(_ configuration: ServerConfiguration) throws {
+    public static func runPreflightChecks(_ configuration: ServerConfiguration, log: Log) throws {
         if let folder = configuration.stateFolder { try checkStateFolder(folder) }
         if configuration.lacksAgentSecret {
             try AgentSigningSecretFile.checkReadableOrCreatable(in: configuration.stateFolder)
         }
-        try checkBinding(configuration.listeningAddresses)
+        try checkBinding(configuration.listeningAddresses, log: log)
     }
 
     private static func checkStateFolder(_ path: String) throws(ConfigurationError) {
@@ -32,17 +32,25 @@ extension ServerProcess {
 
     /// Checks that the ports can be bound. Ports of a running server count as free, because the configuration is
     /// usually checked for a reload of that server.
-    private static func checkBinding(_ sockets: [ListeningAddress]) throws {
-        let running = ListeningSockets.ofServers
+    private static func checkBinding(_ sockets: [ListeningAddress], log: Log) throws {
+        let (running, hidden) = ListeningSockets.ofServers
+        lazy var visible: ListeningSockets = ListeningSockets(of: RunningProcess.all.map(\.id))
         let loops = try LoopGroup<EventLoop>(count: 1, name: "check")
         defer { _ = loops.end() }
         let member = loops.members[0]
         member.loop.sync { member.value = member.loop }
 
-        for socket in sockets where running?.contains(socket.address, isUDP: socket.isUDP) != true {
+        for socket in sockets where !running.contains(socket.address, isUDP: socket.isUDP) {
             guard let failure = tryBinding(of: socket, on: member) else { continue }
-            if failure.isInUse, running == nil { continue }
-            throw ConfigurationError(failure.line)
+            // Another user's server may have the port, unless a process of this user has it.
+            guard failure.isInUse, let server = hidden.first, !visible.contains(socket.address, isUDP: socket.isUDP)
+            else { throw ConfigurationError(failure.line) }
+            log.warn("port not checked") {
+                $0.add("key", socket.key)
+                $0.add("addr", socket.address.description)
+                $0.add("protocol", socket.isUDP ? "udp" : "tcp")
+                $0.add("hint", "the port is in use, perhaps by the server with process id \(server): check as its user")
+            }
         }
     }
 

@@ -86,6 +86,9 @@ extension Message {
             "configuration file not used", "The server runs without the configuration file of `piko server init`.",
             fix: "Start the systemd service, or pass the file with `--config.path`."),
         .warning(
+            "port not checked", "The port of {key} is in use, and another user's server may be the one that uses it.",
+            fix: "Run `--config.check-start` as that user, or as root."),
+        .warning(
             "variable not expanded", "An environment variable in the configuration is not expanded.",
             fix: "Add `--config.expand-env`."),
         .warning(

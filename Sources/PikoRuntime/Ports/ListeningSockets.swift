@@ -11,21 +11,22 @@ package struct ListeningSockets {
         sockets = Set(processes.flatMap { RunningProcess(id: $0).listeningSockets ?? [] })
     }
 
-    /// The sockets of all running `piko server` processes of any version; nil if this user may not inspect one of those
-    /// processes.
-    package static var ofServers: Self? {
+    /// The sockets of all running `piko server` processes of any version, and the ids of those processes that this user
+    /// may not inspect.
+    package static var ofServers: (sockets: Self, hidden: [Int]) {
         let ownName = RunningProcess.ownName
         var found = Self(of: [])
+        var hidden: [Int] = []
         for process in RunningProcess.all {
             guard let name = process.name, name == ownName || name.hasPrefix("piko"),
                 process.arguments.dropFirst().contains(Array("server".utf8))
             else { continue }
             let sockets = process.listeningSockets
             // The sockets of a process that has just exited are unreadable too, but it has no arguments.
-            guard sockets != nil || process.arguments.isEmpty else { return nil }
+            if sockets == nil, !process.arguments.isEmpty { hidden.append(process.id) }
             found.sockets.formUnion(sockets ?? [])
         }
-        return found
+        return (found, hidden)
     }
 
     /// Whether a socket has this Unix path, or this port number on any IP address.
