@@ -197,13 +197,13 @@ def test_a_kept_token_still_outlives_its_secret(piko, stored):
 @pytest.mark.parametrize("stored", list(RELEASES)[7:], indirect=True)
 def test_the_key_of_an_address_still_matches_the_pins_of_its_tokens_and_logins(piko, service, stored):
     folder, port = stored[0] / "pinned", free_port()
-    for name in ("server.yaml", "login"):
+    for name in ("server", "login"):
         (folder / name).write_text((folder / name).read_text().replace("/etc/piko", str(folder)).replace(":12443", f":{port}"))
     (folder / "piko").mkdir()
     (folder / "login").rename(folder / "piko/login").chmod(0o600)
     env = {**stored[1], "XDG_CONFIG_HOME": str(folder)}
     ports = [f"--{name}.bind-addr=127.0.0.1:{free_port()}" for name in ("upstream", "admin", "cluster.gossip")]
-    piko.start(PikoProcess, "server", ["server", "--config.path", folder / "server.yaml", *ports], env=env)
+    piko.start(PikoProcess, "server", ["server", "--config.path", folder / "server", *ports], env=env)
 
     pin = jwt.decode((folder / "agent").read_text().strip(), options={"verify_signature": False})["piko_pin"]
     flags = ["--connect.token-file", folder / "agent", "--connect.tls.pin", pin]
