@@ -1,22 +1,21 @@
 # SPDX-License-Identifier: MIT
 # The jobs `publish` and `pull` of .github/workflows/release.yml, step by step. Scripts in place of skopeo and gh record
-# what they would transfer.
+# what they would transfer. test_release.py has the real tools.
 
 import os
 import pathlib
 import subprocess
 
 import pytest
-import yaml
 from harness.helm import Helm
 from harness.piko import ROOT
+from harness.workflow import Workflow
 
 pytestmark = [pytest.mark.plain("no program runs"), pytest.mark.tokenless("no program runs"), pytest.mark.require("helm")]
 
 VERSION = "7.8.9"
 FILES = [f"piko_{VERSION}_{end}" for end in ("linux_amd64.deb", "relink_amd64.tar.gz", "image.tar")] + ["install.sh"]
 RECORDER = '#!/bin/sh\ncat >/dev/null\necho "$@" >>"$0.words"\ncase $* in *--src-no-creds*) [ ! -e private ] ;; esac\n'
-JOBS = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
 
 
 def publish(checkout: pathlib.Path, event: str = "push", ref: str = f"v{VERSION}", has_key: bool = True) -> None:
@@ -27,28 +26,14 @@ def publish(checkout: pathlib.Path, event: str = "push", ref: str = f"v{VERSION}
         (checkout / name).parent.mkdir(exist_ok=True)
         (checkout / name).write_text(text)
         (checkout / name).chmod(0o755)
-    env = os.environ | {
-        "PATH": f"{checkout}/bin:{os.environ['PATH']}",
-        "GITHUB_EVENT_NAME": event, "GITHUB_REF_NAME": ref, "GITHUB_REPOSITORY": "Vendor/Piko", "GITHUB_ACTOR": "ann",
-        "GITHUB_OUTPUT": str(checkout / "output"), "RELEASE_URL": "https://example.com/release",
-    }
-    key = subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True)
-    context = {"github.token": "token", "secrets.SIGNING_KEY": key if has_key else ""}
-    conditions = {None: True, "github.event_name == 'push'": event == "push"}
 
-    def expand(values: dict, prefix: str = "") -> dict:
-        return {prefix + name: context[text.strip("${ }")] for name, text in values.items()}
+    def shell(script: str, env: dict) -> None:
+        env = os.environ | env | {"PATH": f"{checkout}/bin:{os.environ['PATH']}"}
+        subprocess.run(["bash", "-ec", script], cwd=checkout, env=env, stdin=subprocess.DEVNULL, check=True)
 
-    for name in ("publish", "pull"):
-        job = JOBS[name]
-        for step in job["steps"]:
-            if conditions[job.get("if")] and conditions[step.get("if")]:
-                (checkout / "output").write_text("")
-                subprocess.run(["bash", "-ec", step.get("run", "")], cwd=checkout, env=env | expand(step.get("env", {})),
-                               stdin=subprocess.DEVNULL, check=True)
-                outputs = (checkout / "output").read_text().splitlines()
-                context |= dict(f"steps.{step['id']}.outputs.{line}".split("=", 1) for line in outputs)
-        context |= expand(job.get("outputs", {}), f"needs.{name}.outputs.")
+    workflow = Workflow(shell, checkout / "output", event, ref, has_key)
+    workflow.run("publish")
+    workflow.run("pull")
 
 
 def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_path: pathlib.Path) -> None:
