@@ -79,6 +79,25 @@ report_downgrade() {
     [ "${newest:-$new}" = "$new" ] || say "this is a downgrade from $old to $new"
 }
 
+version_of() { "$1" --version </dev/null 2>/dev/null | sed -n '1s/.* //p' | grep . || echo "unknown version"; }
+
+# A package warns too, but an older one does not, and the package manager's output hides the line.
+report_override() { # the installed program
+    for_units=/usr/local/bin/piko # systemd finds it first, whatever this shell's PATH is
+    remedy="remove the other program, and restart piko's processes"
+    if [ "$kind" = tar.gz ]; then
+        for_units=
+        remedy="put its directory first in PATH"
+    fi
+    for other in "$for_units" "$(command -v piko)"; do
+        if [ -x "$other" ] && ! [ "$other" -ef "$1" ]; then
+            say "warning: $other ($(version_of "$other")) overrides $1 ($(version_of "$1"))" >&2
+            say "to use $1, $remedy" >&2
+            return
+        fi
+    done
+}
+
 # Without a terminal, rpm fails instead of waiting for another package manager.
 wait_for_rpm_lock() {
     for second in $(seq 300); do
@@ -142,6 +161,7 @@ main() {
     tar.gz) unpack "$folder/$file" "${prefix:=/usr/local}" ;;
     esac
     say "installed $file${prefix:+ in $prefix}; 'piko' shows the first commands"
+    report_override "${prefix:-/usr}/bin/piko"
 }
 
 main "$@"
