@@ -54,12 +54,12 @@ def nginx(directory, port, identity, *nodes):
     return start(directory, "nginx.conf", port, nodes, changes, command)
 
 
-def haproxy(directory, port, identity, *nodes, http2=False, program=("haproxy",)):
+def haproxy(directory, port, identity, *nodes, http2=False, program=("haproxy",), domain="localhost"):
     require(str(program[-1]))
     bundle = directory / "bundle.pem"
     bundle.write_text("".join(pathlib.Path(part).read_text() for part in (identity.cert, identity.key)))
     changes = {"/etc/haproxy/piko.pem": bundle, "bind :443": f"bind 127.0.0.1:{port}",
-               "port 8002": f"port {nodes[0].admin.rpartition(':')[2]}"}
+               "port 8002": f"port {nodes[0].admin.rpartition(':')[2]}", "piko.example.com": domain}
     if http2:
         changes[":8000"] = f":8000 {advised('proto h2 check-proto h1')}"
     return start(directory, "haproxy.cfg", port, nodes, changes, [*program, "-db", "-f"])
