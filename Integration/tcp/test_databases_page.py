@@ -74,7 +74,13 @@ def test_postgresql(laptop: Laptop, authority: Authority, tmp_path: pathlib.Path
     database = Postgres(tmp_path, authority.identity("DNS:db.corp.example.com"))
     request.addfinalizer(database.kill)
     psql = ["psql", "-X", "-h", "127.0.0.1", "-p", str(database.port), "-U", "postgres", "-c"]
-    subprocess.run([*psql, "create user ann superuser", "-c", "create database orders"], check=True)
+    rules = database.base / "data/pg_hba.conf"
+    rules.write_text(f"host all ann all scram-sha-256\n{rules.read_text()}")
+    subprocess.run([*psql, "create user ann superuser password 'PASSWORD'", "-c", "select pg_reload_conf()",
+                    "-c", "create database orders"], check=True)
+    (laptop.home / ".pgpass").write_text(block("PostgreSQL", "text"))
+    (laptop.home / ".pgpass").chmod(0o600)
+    laptop.user.env["PGPASSFILE"] = str(laptop.home / ".pgpass")
     laptop.serve("db-orders", database.addr)
     (laptop.home / "db-ca.pem").symlink_to(authority.roots)
     plain, _, verified = laptop.run("PostgreSQL", "select 'in ' || current_database();\n\\conninfo\n")
