@@ -208,6 +208,7 @@ docs:
 	PIKO_WRITE_DOCS=1 $(TEST) $(TESTS) --filter ConfigurationPageTests
 	scripts/metrics-page .build/tests/debug/piko >.build/metrics.md && cp .build/metrics.md docs/reference/metrics.md
 	scripts/package/reference .build/tests/debug/piko --markdown >.build/cli.md && cp .build/cli.md docs/reference/command-line.md
+	sed -i -E "s/^(db-orders +[0-9.]+:[0-9]+ +)[0-9.]+/\1$$(.build/tests/debug/piko --version | sed 's/.* //')/" docs/operations/monitoring.md
 	@scripts/install-deps test
 	docker/kubernetes/write
 

@@ -6,10 +6,12 @@ import signal
 
 import pytest
 from harness.fleet import OLD, OPERATOR, Server, reload, signed_with
+from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.tenants import Backend
 from harness.tokens import bearer, token
 from harness.usage import eventually
+from peer.client import fetch
 from peer.service import Service, reply
 
 pytestmark = [
@@ -90,6 +92,24 @@ def test_an_endpoint_is_degraded_then_down_then_offline_and_a_new_node_knows_sin
     late = Server(piko, "late", vendor.front, proxy=signed_with(OLD))
     eventually(lambda: late.page("/status/endpoints") == vendor.home.page("/status/endpoints"))
     assert late.page("/status/endpoints")[0]["state_reason"] == "the agent was stopped"
+
+
+def test_a_stopped_service_is_down_after_one_request_and_an_absent_one_after_five(piko):
+    node = piko.server("--proxy.queue-timeout", "0")
+
+    def states():
+        return {row["endpoint_id"]: row["state"] for row in json.loads(node.ask("/status/endpoints").body)}
+
+    piko.agent("http", node, "absent", f"127.0.0.1:{free_port()}")
+    assert [fetch(node.proxy, "absent").status for _ in range(4)] == [502] * 4
+    with Service(reply(headers=[("Connection", "close")])) as service:
+        piko.agent("http", node, "stopped", service.addr)
+        assert fetch(node.proxy, "stopped").status == 200
+    assert fetch(node.proxy, "stopped").status == 502
+    eventually(lambda: states() == {"absent": "online", "stopped": "service_down"})
+
+    assert fetch(node.proxy, "absent").status == 502
+    eventually(lambda: states()["absent"] == "service_down")
 
 
 def test_an_offline_endpoint_shows_a_suspension_and_its_end(piko, service):
