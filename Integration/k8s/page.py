@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: MIT
-# Follows docs/use-cases/kubernetes.md as a reader does: saves its YAML blocks, and pastes its commands into one shell.
+# Follows both kubernetes.md of docs as a reader does: saves their YAML blocks, and pastes their commands into one shell.
 
 import re
 import tempfile
 
 from harness.piko import ROOT
 
-PAGE = (ROOT / "docs/use-cases/kubernetes.md").read_text()
+PAGE = "\n".join((ROOT / f"docs/{folder}/kubernetes.md").read_text() for folder in ("use-cases", "operations"))
 # Each script is a new shell, so a file carries the functions over. There is no Docker engine: images.py has its job.
 SESSION = """\
 docker() { :; }

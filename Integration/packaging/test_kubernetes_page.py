@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# docs/use-cases/kubernetes.md without a cluster: each YAML block is given to Helm, and the configuration that follows
+# Both kubernetes.md of docs without a cluster: each YAML block is given to Helm, and the configuration that follows
 # from it to the program. Integration/k8s follows the page in a real cluster.
 
 import pathlib
@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.tokenless("the page has its own tokens"),
 ]
 
-PAGE = (ROOT / "docs/use-cases/kubernetes.md").read_text()
+PAGE = "\n".join((ROOT / f"docs/{folder}/kubernetes.md").read_text() for folder in ("use-cases", "operations"))
 BLOCKS = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
 VALUES = {name: text for text in BLOCKS if "kind: Pod\n" not in text for name in re.findall(r"\A# (\w+)\.yaml", text)}
 # The two ways to open a cluster. All other values of the servers are added to one of them.

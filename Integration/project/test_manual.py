@@ -26,14 +26,14 @@ pytestmark = [
 MANUAL = sorted(ROOT.glob("docs/**/*.md"))
 PAGES = [*MANUAL, *sorted(ROOT.glob("*.md")), *ROOT.glob("Examples/*.md"), *ROOT.glob("Fuzz/*.md")]
 FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.DOTALL | re.MULTILINE)
-# packaging/test_kubernetes_page.py gives the blocks of this page to Helm.
-HELM = ROOT / "docs/use-cases/kubernetes.md"
+# packaging/test_kubernetes_page.py gives the blocks of these pages to Helm.
+HELM = list(ROOT.glob("docs/*/kubernetes.md"))
 # customers/test_backends.py runs the sidecars of this one.
 SIDECARS = ROOT / "docs/use-cases/connect-your-backend.md"
 BLOCKS = [
     pytest.param(textwrap.dedent(text), id=f"{page.stem}-{number}")
     for page in PAGES
-    if page not in (HELM, SIDECARS)
+    if page not in (*HELM, SIDECARS)
     for number, text in enumerate(text for language, text in FENCE.findall(page.read_text()) if language == "yaml")
 ]
 
