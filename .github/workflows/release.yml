@@ -38,7 +38,7 @@ jobs:
           version=${GITHUB_REF_NAME#v}
           grep -qF "\"$version\"" Sources/PikoCore/Settings/PikoVersion.swift ||
             { echo "::error::PikoVersion.swift has another version than the tag"; exit 1; }
-          grep -q "^## \[$version\] - 20" CHANGELOG.md ||
+          grep -q "^## $version - 20" CHANGELOG.md ||
             { echo "::error::CHANGELOG.md has no date for $version"; exit 1; }
       - name: Test and build
         run: .devcontainer/run sh -ec 'make test; make dist; cp -r .build/dist out'
@@ -136,7 +136,7 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          awk -v version="[${GITHUB_REF_NAME#v}]" '/^## /{on = index($0, version)} on' CHANGELOG.md >notes.md
+          awk -v version="${GITHUB_REF_NAME#v}" '/^## /{on = ($2 == version)} on' CHANGELOG.md >notes.md
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md dist/*
 
   # A new image is private by default. This job can be repeated alone once it is public.

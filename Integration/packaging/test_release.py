@@ -119,7 +119,7 @@ class Runner:
         subprocess.run(["sh", "-ec", DIST, binary()], cwd=source, check=True)
 
         changelog = source / "CHANGELOG.md"
-        dated = re.sub(rf"^(## \S*{version}\S*).*", r"\1 - 2030-01-01", changelog.read_text(), flags=re.MULTILINE)
+        dated = re.sub(rf"^(## {version}) .*", r"\1 - 2030-01-01", changelog.read_text(), flags=re.MULTILINE)
         changelog.write_text(dated)
         self.machine.sh(f'cp -r "$1" {HOME}; touch {HOME}/piko/output; chown -R runner: {HOME}', source)
         self.shell("git init --quiet; git remote add origin http://github.localhost/Vendor/Piko", {})
