@@ -36,6 +36,8 @@ from .tunnels import (
 
 PRODUCTS = ["piko", *VARIABLES]
 SESSIONS = 500
+# piko's resident memory still grows during the first 20 s.
+IDLE_SECONDS = 60
 WARM_UP_SECONDS, DOWNLOAD_SECONDS, PAUSE_LIMIT_SECONDS = 2, 20, 30
 BBR = ("--connect.congestion-control", "bbr")
 # The links limit the speed, so these measurements can share the machine.
@@ -88,8 +90,8 @@ def start(setup: Setup, at: Layout) -> Tunnel:
     return Tunnel(setup, at)
 
 
-def start_nearby(net: Network, setup: Setup, path: Path, service: int, **ports: Any) -> Tunnel:
-    return start(setup, Layout(net.stage, path, service, (net.node,) * 3, **ports))
+def start_nearby(net: Network, setup: Setup, path: Path, service: int, **options: Any) -> Tunnel:
+    return start(setup, Layout(net.stage, path, service, (net.node,) * 3, **options))
 
 
 # CPU. A workload runs against a port for some seconds, and returns the units of work that it did.
@@ -123,8 +125,8 @@ def has_run(workload: Workload, port: int) -> bool:
 
 
 def cpu_figures(plan: Any, net: Network, path: Path, service: Callable[[], int], unit: str,
-                workloads: dict[str, Workload]) -> list[Figure]:
-    tunnels = [start_nearby(net, setup, path, service()) for setup in setups(path)]
+                workloads: dict[str, Workload], **options: Any) -> list[Figure]:
+    tunnels = [start_nearby(net, setup, path, service(), **options) for setup in setups(path)]
     figures: list[Figure] = []
     for work, workload in workloads.items():
         rounds: list[tuple[Setup, list[float]]] = [(tunnel.setup, []) for tunnel in tunnels]
@@ -149,6 +151,8 @@ def cpu(plan: Any, net: Network) -> list[Figure]:
         "12-byte responses, 1 connection: CPU per request": requests("/", 1),
         "12-byte responses, 32 connections: CPU per request": requests("/", 32),
         "1 MiB responses, 4 connections: CPU per request": requests("/1m", 4)})
+    figures += measure(Path.HTTP, lambda: web, "µs", {
+        "12-byte responses, 1 connection, default logs: CPU per request": requests("/", 1)}, has_default_logs=True)
 
     # iperf3 serves one client at a time.
     for path in (Path.FORWARD, Path.PORT):
@@ -167,8 +171,6 @@ def cpu(plan: Any, net: Network) -> list[Figure]:
 
 
 def memory_of(tunnel: Tunnel) -> list[float]:
-    tunnel.wait_until_served()
-    time.sleep(3)
     server, agent, _ = (rss_kib(process) / 1024 for process in tunnel.hops)
     before = anonymous_kib(tunnel.hops)
     with ExitStack() as stack:
@@ -183,8 +185,14 @@ def memory_of(tunnel: Tunnel) -> list[float]:
 def memory(_: Any, net: Network) -> list[Figure]:
     raise_descriptor_limit()
     web = http_service(net.stage)
-    taken = [(setup, memory_of(start_nearby(net, setup, Path.FORWARD, web))) for setup in setups(Path.FORWARD)]
-    titles = [("idle server: resident memory", "MiB"), ("idle agent: resident memory", "MiB"),
+    tunnels = [start_nearby(net, setup, Path.FORWARD, web) for setup in setups(Path.FORWARD)]
+    for tunnel in tunnels:
+        tunnel.wait_until_served()
+    time.sleep(IDLE_SECONDS)
+
+    taken = [(tunnel.setup, memory_of(tunnel)) for tunnel in tunnels]
+    titles = [("idle server, after a minute: resident memory", "MiB"),
+              ("idle agent, after a minute: resident memory", "MiB"),
               (f"{SESSIONS} open sessions: memory per session, all processes", "KiB")]
     return [compare("rivals-memory", work, unit, [(setup, [values[index]]) for setup, values in taken])
             for index, (work, unit) in enumerate(titles)]
@@ -217,7 +225,7 @@ def loss(plan: Any) -> list[Figure]:
     cubic, bbr = Link(20, loss=1), Link(20, loss=1, congestion="bbr")
     rows = [
         ("an HTTP download, CUBIC", Path.HTTP, cubic, ()),
-        ("an HTTP download, CUBIC; piko with `congestion_control: bbr`", Path.HTTP, cubic, BBR),
+        ("an HTTP download, piko with `congestion_control: bbr`, the others without BBR", Path.HTTP, cubic, BBR),
         ("an HTTP download, BBR on all hosts", Path.HTTP, bbr, ()),
         ("a download through a forward, BBR on all hosts", Path.FORWARD, bbr, ()),
     ]

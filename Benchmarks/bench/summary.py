@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
-# The summary at the top of docs/reference/benchmarks.md, and its chart. Both are made from the tables of that page,
-# so they stay complete after a run that measured only some rows.
+# The summary at the top of docs/reference/benchmarks.md, its chart, and the README's figures. All are made from the
+# tables of that page, so they stay complete after a run that measured only some rows.
 """The summary and the chart."""
 
 import html
@@ -12,31 +12,41 @@ from .process import BenchError
 from .report import BULK, COMPRESSION, NETWORK, OTHERS, PRODUCTION, RIVALS
 
 CHART = "../images/benchmarks.svg"
+README = "../../README.md"
+README_HEADINGS = "| cost | piko ÷ baseline |\n|---|---|\n"
 HEADINGS = "| workload | baseline | piko | piko ÷ baseline |\n| --- | --- | --- | --- |\n"
 # Pixels.
 LABEL_WIDTH, BAR_WIDTH, ROW_HEIGHT, TOP = 500, 300, 28, 44
 
 
 class Choice(NamedTuple):
-    title: str
+    cost: str
     section: str
     workload: str
+    # The README shows the choices that have a condition. Those with the same cost share a row there.
+    condition: str = ""
+
+    @property
+    def title(self) -> str:
+        return f"{self.cost} {self.condition}".strip()
 
 
-# Each is a cost, so that lower is better in all rows. The README repeats some of them.
+# Each is a cost, so that lower is better in all rows. A workload that suits piko stands beside one that does not.
 CHOICES = [
-    Choice("CPU per small HTTP request, vs. the best other tunnel", RIVALS,
-           "12-byte responses, 32 connections: CPU per request"),
-    Choice("CPU per database query, vs. the best other tunnel", RIVALS,
-           "`pgbench -S -c 16` through a forward: CPU per query"),
-    Choice("CPU per GiB of a TCP download, vs. the best other tunnel", RIVALS,
-           "download through a forward: CPU per GiB"),
-    Choice("memory per open session, vs. the best other tunnel", RIVALS,
-           "500 open sessions: memory per session, all processes"),
-    Choice("time of a download with 1 % loss, vs. the best other tunnel", RIVALS,
-           "1 % loss, an HTTP download, CUBIC: time per MB"),
-    Choice("the same with `congestion_control: bbr` in piko", RIVALS,
-           "1 % loss, an HTTP download, CUBIC; piko with `congestion_control: bbr`: time per MB"),
+    Choice("CPU per small HTTP request", RIVALS, "12-byte responses, 32 connections: CPU per request",
+           "with 32 clients and no access log"),
+    Choice("CPU per small HTTP request", RIVALS, "12-byte responses, 1 connection, default logs: CPU per request",
+           "with one client and default logs"),
+    Choice("CPU per database query", RIVALS, "`pgbench -S -c 16` through a forward: CPU per query", "with 16 clients"),
+    Choice("CPU per database query", RIVALS, "`pgbench -S -c 1` through a forward: CPU per query", "with one client"),
+    Choice("CPU per GiB through a forward", RIVALS, "download through a forward: CPU per GiB", "for a download"),
+    Choice("CPU per GiB through a forward", RIVALS, "upload through a forward: CPU per GiB", "for an upload"),
+    Choice("memory", RIVALS, "500 open sessions: memory per session, all processes", "per open session"),
+    Choice("memory", RIVALS, "idle agent, after a minute: resident memory", "of an idle agent, after a minute"),
+    Choice("time of a download with 1 % loss", RIVALS, "1 % loss, an HTTP download, BBR on all hosts: time per MB",
+           "with BBR on all hosts"),
+    Choice("time of a download with 1 % loss", RIVALS, "1 % loss, an HTTP download, CUBIC: time per MB",
+           "with CUBIC, the default of Linux"),
     Choice("CPU per small HTTP request, vs. two nginx", OTHERS, "12-byte responses, 32 connections: CPU per request"),
     Choice("CPU per request in a cluster with TLS, tokens and logs, vs. three nginx", PRODUCTION,
            "12-byte responses, 32 connections, vs. three nginx with TLS and logs: CPU per request"),
@@ -60,12 +70,23 @@ CHOICES = [
 
 
 def write(page: pathlib.Path) -> None:
-    """Replaces the first table of the page, and the chart."""
+    """Replaces the first table of the page, the chart, and the README's table."""
     text = page.read_text()
     rows = [(choice, recorded(text, choice)) for choice in CHOICES]
     table = "".join(f"| {choice.title} | {' | '.join(cells)} |\n" for choice, cells in rows)
     page.write_text(re.sub(r"^(\|.*\n)+", lambda _: HEADINGS + table, text, count=1, flags=re.MULTILINE))
     (page.parent / CHART).write_text(chart([(choice, number(cells[2])) for choice, cells in rows]))
+
+    readme = page.parent / README
+    table = headline([(choice, cells[2]) for choice, cells in rows if choice.condition])
+    readme.write_text(re.sub(rf"{re.escape(README_HEADINGS)}(\|.*\n)+", lambda _: table, readme.read_text(), count=1))
+
+
+def headline(ratios: list[tuple[Choice, str]]) -> str:
+    cells: dict[str, list[str]] = {}
+    for choice, ratio in ratios:
+        cells.setdefault(choice.cost, []).append(f"{ratio} {choice.condition}")
+    return README_HEADINGS + "".join(f"| {cost} | {'; '.join(texts)} |\n" for cost, texts in cells.items())
 
 
 def recorded(text: str, choice: Choice) -> list[str]:
@@ -97,7 +118,8 @@ def chart(ratios: list[tuple[Choice, float]]) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="13">',
         f'<rect width="{width}" height="{height}" fill="#fff"/>',
-        '<text x="12" y="24" font-weight="bold">piko ÷ baseline. Shorter is better.</text>',
+        '<text x="12" y="18" font-weight="bold">piko ÷ baseline. Shorter is better.</text>',
+        '<text x="12" y="36">The baseline is the best other tunnel, unless a row names one.</text>',
         f'<text x="{baseline}" y="{TOP - 8}" text-anchor="middle">baseline</text>',
     ]
     for index, (title, score) in enumerate(scores):

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Starts piko and the tunnels that it is compared with. Each has a shared secret, an encrypted connection to its server,
-# its default number of threads and no access log. Another tunnel takes part only if variables name its programs.
+# and its default number of threads. Another tunnel takes part only if variables name its programs.
 """piko, Piko 0.9, frp and chisel on the same paths."""
 
 import json
@@ -46,6 +46,8 @@ class Layout:
     port: int = 0
     upstream: int = 0
     dialed: int = 0
+    # Otherwise a program logs only warnings, and has no access log.
+    has_default_logs: bool = False
 
     def file(self, settings: dict[str, Any]) -> str:
         return str(self.stage.write(f"{secrets.token_hex(8)}.json", json.dumps(settings)))
@@ -55,13 +57,17 @@ def piko_commands(program: str, flags: list[str], at: Layout) -> Commands:
     proxy, admin, gossip = free_ports(3)
     cert = at.stage.path("cert.pem")
     guarded = {"tls": {"cert": cert, "key": at.stage.path("key.pem")}, "auth": {"hmac_secret_key": SECRET}}
+    quiet = [] if at.has_default_logs else ["--log.level", "warn"]
     settings: dict[str, Any] = {
-        "proxy": {"bind_addr": f"{at.host}:{at.port if at.path is Path.HTTP else proxy}", "access_log": {"disable": True}},
+        "proxy": {"bind_addr": f"{at.host}:{at.port if at.path is Path.HTTP else proxy}"},
         "upstream": {"bind_addr": f"{at.host}:{at.upstream}", **guarded},
         "admin": {"bind_addr": f"{HOME}:{admin}"},
         "cluster": {"gossip": {"bind_addr": f"{HOME}:{gossip}"}},
     }
-    service = ["tcp", ENDPOINT, f"{HOME}:{at.service}", "--access-log.disable"]
+    service = ["tcp", ENDPOINT, f"{HOME}:{at.service}"]
+    if not at.has_default_logs:
+        settings["proxy"]["access_log"] = {"disable": True}
+        service.append("--access-log.disable")
     if at.path is Path.FORWARD:
         settings["proxy"] |= guarded
     elif at.path is Path.PORT:
@@ -74,16 +80,16 @@ def piko_commands(program: str, flags: list[str], at: Layout) -> Commands:
     def connect(port: int) -> list[str]:
         token = signed({"exp": int(time.time()) + 86400}, SECRET)
         return ["--connect.url", f"https://{at.host}:{port}", "--connect.tls.root-cas", cert, "--connect.token", token,
-                "--log.level", "warn", *flags]
+                *quiet, *flags]
 
-    return ([program, "server", "--config.path", at.file(settings), "--log.level", "warn"],
+    return ([program, "server", "--config.path", at.file(settings), *quiet],
             [program, "agent", *service, *connect(at.dialed)],
             [program, "forward", "tcp", f"{HOME}:{at.port}", ENDPOINT, *connect(proxy)])
 
 
 def frp_commands(protocol: str, multiplexes: bool, at: Layout) -> Commands:
     cert, key = at.stage.path("cert.pem"), at.stage.path("key.pem")
-    common = {"auth": {"token": SECRET}, "log": {"level": "warn"}}
+    common = {"auth": {"token": SECRET}, "log": {} if at.has_default_logs else {"level": "warn"}}
     server: dict[str, Any] = {**common, "bindAddr": at.host, "bindPort": at.upstream, "transport": {
         "tcpMux": multiplexes, "tls": {"force": True, "certFile": cert, "keyFile": key}}}
     if protocol == "kcp":

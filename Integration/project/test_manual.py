@@ -128,23 +128,21 @@ def test_guides_have_short_paragraphs_and_leave_the_other_implementation_to_its_
     assert [page.name for page in guides if "Piko 0.9" in " ".join(prose(page).split())] == ["migrating.md"]
 
 
-def test_the_summary_and_the_chart_of_the_benchmarks_match_their_tables(tmp_path: pathlib.Path) -> None:
-    files = ["reference/benchmarks.md", "images/benchmarks.svg"]
+def test_the_summary_the_chart_and_the_readme_match_the_tables_of_the_benchmarks(tmp_path: pathlib.Path) -> None:
+    files = ["reference/benchmarks.md", "images/benchmarks.svg", "../README.md"]
     shutil.copytree(ROOT / "Benchmarks", tmp_path / "Benchmarks")
     (tmp_path / "Integration").symlink_to(ROOT / "Integration")
-    for name in files:
+    for name in files[:2]:
         (tmp_path / "docs" / name).parent.mkdir(parents=True)
     shutil.copy(ROOT / "docs" / files[0], tmp_path / "docs" / files[0])
+    (tmp_path / "README.md").write_text(re.sub(r"\d\.\d\d ×(?=.* \|$)", "9 ×", (ROOT / "README.md").read_text(), flags=re.MULTILINE))
     subprocess.run([tmp_path / "Benchmarks/run", "--summary"], check=True, timeout=30)
     for name in files:
         assert (ROOT / "docs" / name).read_text() == (tmp_path / "docs" / name).read_text(), "run Benchmarks/run --summary"
 
 
-def test_the_figures_of_the_readme_are_those_of_the_benchmarks() -> None:
-    figures = re.findall(r"^\| ([^|]+) \| (\S+ ×) \|$", (ROOT / "README.md").read_text(), re.MULTILINE)
-    page = (ROOT / "docs/reference/benchmarks.md").read_text()
-    summary = re.findall(r"^\| ([^|]+) \|.*\| (\S+ ×) \|$", page, re.MULTILINE)
-    assert 0 < len(figures) <= 6 and set(figures) <= set(summary)
+def test_the_readme_has_at_most_seven_rows_of_figures() -> None:
+    assert 0 < len(re.findall(r"^\|.* ×.*\|$", (ROOT / "README.md").read_text(), re.MULTILINE)) <= 7
 
 
 def test_a_benchmark_run_rewrites_the_section_of_its_rows_and_no_other(tmp_path, monkeypatch):
@@ -179,6 +177,12 @@ def test_writing_one_benchmark_row_drops_no_other_row_of_its_table(tmp_path, mon
 
     assert command["main"]() == (1 if broken else 0)
     assert re.findall(r"production-\w+", page.read_text()) == (["production-old"] if broken else names)
+
+
+def test_the_samples_show_the_current_version() -> None:
+    versions = re.findall(r"^db-orders +[\d.]+:\d+ +(\S+)", (ROOT / "docs/operations/monitoring.md").read_text(), re.MULTILINE)
+    [version] = set(versions)
+    assert f'"{version}"' in (ROOT / "Sources/PikoCore/Settings/PikoVersion.swift").read_text(), "run `make docs`"
 
 
 def test_the_command_line_page_matches_the_help() -> None:
