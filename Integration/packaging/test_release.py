@@ -182,7 +182,7 @@ def test_a_tag_publishes_the_image_and_the_files(runner):
     runner.start_registry(is_public=False)
     github = runner.start_github()
 
-    with pytest.raises(AssertionError, match="error::PikoVersion.swift has another version"):
+    with pytest.raises(AssertionError, match="(?m)^ *::error::PikoVersion.swift has another version"):
         Workflow(runner.shell, runner.checkout / "output", "push", "v99.0.0", has_key=True).run("amd64")
     workflow = Workflow(runner.shell, runner.checkout / "output", "push", f"v{version}", has_key=True)
     for job in ("amd64", "arm64", "try", "publish"):
@@ -194,7 +194,7 @@ def test_a_tag_publishes_the_image_and_the_files(runner):
     assert github.assets == {file.name: file.read_bytes() for file in (runner.checkout / "dist").iterdir()}
     assert {"SHA256SUMS.sig", f"piko-{version}.tgz", f"piko_{version}_linux_{ARCH}.deb"} <= set(github.assets)
 
-    with pytest.raises(AssertionError, match=r"(?m)^::error::The anonymous pull"):
+    with pytest.raises(AssertionError, match=r"(?m)^ *::error::The anonymous pull"):
         workflow.run("pull")
     runner.start_registry(is_public=True)
     workflow.run("pull")
