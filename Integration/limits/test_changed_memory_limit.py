@@ -2,6 +2,7 @@
 # A memory limit that changes while a node runs. The node reads it from plain files, so nothing enforces it.
 
 import contextlib
+import os
 import resource
 import signal
 import socket
@@ -9,6 +10,7 @@ import time
 
 import pytest
 from harness.usage import eventually
+from peer.client import fetch
 from peer.service import Service
 from peer.wire import address
 
@@ -93,3 +95,18 @@ def test_a_reload_reads_the_limit_but_a_lack_of_descriptors_does_not_lift_it(pik
     limited.set(128)
     limited.reload()
     assert limited.changes() == [128]
+
+
+def test_requests_are_served_while_the_limit_is_slow_to_read(piko, service):
+    """Opening a pipe blocks until it has a writer."""
+    limited = Limited(piko, 4096)
+    piko.agent("http", limited.node, "quick", service.addr)
+    os.mkfifo(limited.folder / "pipe")
+    os.link(limited.folder / "pipe", limited.folder / "new")
+    (limited.folder / "new").replace(limited.folder / "memory/memory.stat")
+    try:
+        with stalled_clients(piko, limited.node, 50):
+            assert [fetch(limited.node.proxy, "quick").body for _ in range(20)] == [b"hello"] * 20
+    finally:
+        limited.set(4096)
+        os.close(os.open(limited.folder / "pipe", os.O_RDWR))

@@ -93,6 +93,15 @@ int main(void) {
         "/sys/fs/cgroup/memory/memory.stat", "cache 4096\nhierarchical_memory_limit 67108864\ntotal_rss 8192\n",
         "/sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n", NULL});
 
+    // Only the innermost memory.stat is read, and never that of the host's root. Real ones could not have these limits.
+    expect(128 << 20, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "5:memory:/piko\n",
+        "/sys/fs/cgroup/memory/piko/memory.stat", "hierarchical_memory_limit 134217728\n",
+        "/sys/fs/cgroup/memory/memory.stat", "hierarchical_memory_limit 4096\n", NULL});
+    expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){
+        "/proc/self/cgroup", "5:memory:/\n", "/sys/fs/cgroup/memory/release_agent", "\n",
+        "/sys/fs/cgroup/memory/memory.stat", "hierarchical_memory_limit 4096\n", NULL});
+
     // cgroup v2 without a limit leaves sockets alone.
     counts_sockets = expect(MACHINE_MEMORY, MACHINE_PROCESSORS, (const char *[]){
         "/proc/self/cgroup", "0::/\n", "/sys/fs/cgroup/memory.max", "max\n", NULL});

@@ -90,8 +90,13 @@ __attribute__((format(printf, 2, 3))) static void read_two_numbers(long long num
 }
 
 // Returns the lowest limit of a cgroup v1 and its ancestors, which a container cannot see. ECS sets a task's there.
+// Old kernels add up all descendants for this file, so only the innermost one is read, and never that of the host's
+// root, which has no limit. Returns 0 if the group is not visible.
 static long long read_hierarchical_limit(const char *root, const char *group) {
     char line[PATH_MAX];
+    snprintf(line, sizeof line, "%s/sys/fs/cgroup/memory%s/release_agent", root, group);
+    if (access(line, F_OK) == 0) return 0;
+
     snprintf(line, sizeof line, "%s/sys/fs/cgroup/memory%s/memory.stat", root, group);
     FILE *file = open_system_file(line);
     if (!file) return 0;
@@ -127,10 +132,8 @@ static void clamp_to_one_cgroup(
         read_two_numbers(bytes, "%s/sys/fs/cgroup%s/memory.max", root, group);
         read_two_numbers(quota, "%s/sys/fs/cgroup%s/cpu.max", root, group);
     }
-    if (has_controller(controllers, "memory")) {
-        lower_to(memory, read_hierarchical_limit(root, group));
+    if (has_controller(controllers, "memory"))
         read_two_numbers(bytes, "%s/sys/fs/cgroup/memory%s/memory.limit_in_bytes", root, group);
-    }
     if (has_controller(controllers, "cpu")) {
         read_two_numbers(quota, "%s/sys/fs/cgroup/cpu%s/cpu.cfs_quota_us", root, group);
         read_two_numbers(period, "%s/sys/fs/cgroup/cpu%s/cpu.cfs_period_us", root, group);
@@ -158,9 +161,12 @@ bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *pr
         if (!group) continue;
         // Applies the limits of the group and of each parent group. In a container, often only the root group is
         // visible.
+        long long inherited = 0;
         for (char *end = group + strlen(group); end; end = strrchr(group, '/')) {
             *end = 0;
             uint64_t before = *memory;
+            if (!inherited && has_controller(controllers, "memory")) inherited = read_hierarchical_limit(root, group);
+            lower_to(memory, inherited);
             clamp_to_one_cgroup(root, controllers, group, memory, processors);
             if (*memory < before) is_limited_by_v2 = !*controllers;
         }

@@ -8,16 +8,27 @@ import Synchronization
 
 /// Wakes the main thread and tells it why.
 package final class MainThread: Sendable {
+    private struct Job: Sendable {
+        let run: @Sendable () -> Void
+    }
+
     private let semaphore = DispatchSemaphore(value: 0)
     private let signals = Atomic<Int>(0)
     private let interrupts = Atomic<Int>(0)
     private let hangups = Atomic<Int>(0)
     private let failure = Atomic<Bool>(false)
+    private let job = Mutex<Job?>(nil)
 
     package init() {}
 
     /// Wakes the waiting thread, which then checks its condition again. Any thread.
     package func wake() { semaphore.signal() }
+
+    /// Lets the thread run a blocking job during its next `wait`. Replaces a job that has not begun. Any thread.
+    func runSoon(_ job: @escaping @Sendable () -> Void) {
+        self.job.withLock { $0 = Job(run: job) }
+        wake()
+    }
 
     /// Reports a SIGTERM or SIGINT. Any thread.
     package func signalled() {
@@ -69,6 +80,7 @@ package final class MainThread: Sendable {
     package func wait(atMost timeout: TimeAmount? = nil, until isOver: () -> Bool) -> Bool {
         let deadline = timeout.map(Self.deadline) ?? .distantFuture
         while !isOver() {
+            job.withLock { $0.take() }?.run()
             if semaphore.wait(timeout: deadline) == .timedOut { return isOver() }
         }
         return true

@@ -107,7 +107,7 @@ package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
     ) throws -> Int32 {
         tls.warn()
         BufferBudget.setAbortHandler { [log] in log.warnOfMemoryShortage() }
-        BufferBudget.setLoadHandler { [log] in SystemLimits.refresh(log: log) }
+        BufferBudget.setLoadHandler { [log, mainThread] in mainThread.runSoon { SystemLimits.refresh(log: log) } }
         let control: LoopBound<Control>
         do throws(EngineError) {
             let loop = try EventLoop(name: "control")
