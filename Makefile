@@ -246,6 +246,7 @@ emulated: arm64
 cgroups:
 	@scripts/install-deps sysroot emulator
 	scripts/cgroups/boot $${PIKO_BIN:-$(DIST)/piko}
+	OLD_KERNEL=1 scripts/cgroups/boot $${PIKO_BIN:-$(DIST)/piko}
 
 clean:
 	rm -rf .build .build-* .venv

@@ -44,6 +44,7 @@ struct cuv_listener {
     bool ending;       // the listener accepts the last waiting connections
     bool closing;
     bool is_stored;    // the service manager has the socket, too
+    enum { OPTIONS_UNKNOWN, OPTIONS_INHERITED, OPTIONS_MISSING } options;   // of accepted sockets
     uint64_t refused;
     cuv_on_accept on_accept;
     void (*on_closed)(void *ctx);
@@ -56,10 +57,14 @@ static int take_spare(void) {
     return open("/dev/null", O_RDONLY | O_CLOEXEC);
 }
 
-static int accept_one(int fd) {
-    int taken = cuv_tcp_fd_accept(fd);
-    if (taken >= 0 && !CUV_TCP_INHERITS_OPTIONS) cuv_tcp_set_options(taken);
-    return taken;
+// Linux copies the listening socket's options to accepted ones. gVisor does not.
+static int accept_one(cuv_listener *listener) {
+    int fd = cuv_tcp_fd_accept(listener->fd);
+    if (fd < 0) return fd;
+    if (listener->options == OPTIONS_UNKNOWN)
+        listener->options = cuv_tcp_fd_has_options(fd) ? OPTIONS_INHERITED : OPTIONS_MISSING;
+    if (listener->options == OPTIONS_MISSING) cuv_tcp_set_options(fd);
+    return fd;
 }
 
 static void on_pause_over(uv_timer_t *timer) {
@@ -78,7 +83,7 @@ static void pause_accepting(cuv_listener *listener, uint64_t milliseconds) {
 static bool refuse_one(cuv_listener *listener) {
     if (listener->spare < 0) return false;
     close(listener->spare);
-    int fd = accept_one(listener->fd);
+    int fd = accept_one(listener);
     if (fd >= 0) {
         listener->refused++;
         close(fd);
@@ -163,7 +168,7 @@ static bool is_passing(int error) {
 
 // Accepts one connection. Returns false if accepting must stop for this loop iteration.
 static bool accept_next(cuv_listener *listener) {
-    int fd = accept_one(listener->fd);
+    int fd = accept_one(listener);
     if (fd >= 0) {
         arrive(listener, fd);
         return !listener->closing;

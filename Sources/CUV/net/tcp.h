@@ -18,6 +18,7 @@ typedef struct cuv_tcp_memory {
     bool sends_much : 1;           // the system's limit for unsent bytes was raised
     bool receives_much : 1;        // enough was read to remove the limit for received bytes
     bool is_locked : 1;            // the kernel does not grow the receive buffer
+    bool is_fixed : 1;             // it was resized on a kernel that cannot unlock it
     bool is_bounded : 1;           // cuv_tcp_bound_receiving was called
     uint32_t narrow_for : 21;      // bytes to read without throttling until a narrow buffer grows; 0: it is not narrow
     bool is_charged : 1;           // the socket counts for the budget; otherwise the fields below stay 0
@@ -92,8 +93,7 @@ static inline uint64_t cuv_tcp_written(const cuv_stream *stream) { return stream
 /// Creates a stream from a connected or new socket. Returns NULL with *error set on failure. Takes ownership of the
 /// file descriptor only on success.
 cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, int *error);
-/// Sets TCP_NODELAY, keep-alive and a limit for the unsent bytes that the system buffers. On Linux, accepted sockets
-/// inherit these options from their listening socket.
+/// Sets TCP_NODELAY, keep-alive and a limit for the unsent bytes that the system buffers.
 void cuv_tcp_set_options(int fd);
 /// Sends the corked bytes now. Does not call on_drain inside this call.
 void cuv_tcp_uncork(cuv_tcp *tcp);

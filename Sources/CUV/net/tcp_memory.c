@@ -21,12 +21,17 @@
 //              once; the kernel may never grow them again
 //
 // The carriers of sessions are only measured.
+//
+// Before Linux 5.15, the only way to stop a buffer's growth is to fix its size, for good and below net.core.rmem_max.
+// That limits a long path. So it is done only for charged sockets: to a nearby service once there are many, because
+// there the first reads grow a buffer to megabytes, and otherwise under pressure.
 
 enum {
     PROVEN_BYTES = 1024 * 1024,   // more than all queues between two connections hold if the reader has stalled
     SMALL_BUFFER = 32 * 1024,
     USUAL_BUFFER = 128 * 1024,    // the default of net.ipv4.tcp_rmem
     SHRUNK_BUFFER = 256 * 1024,   // a loopback peer that has seen a large window sends only whole segments of 64 KiB
+    GROWN_BUFFER = 4 << 20,       // what the kernel gives a fast connection
     NARROW_BUFFER = 16 * 1024,
     NARROW_SEGMENT = 1400,
     NEARBY_US = 1000,             // up to this round trip, a narrow buffer suffices for tens of Mbit/s
@@ -47,18 +52,29 @@ static void limit_unsent_bytes(const cuv_tcp *tcp, int bytes) {
     setsockopt(cuv_tcp_fd(tcp), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &bytes, sizeof bytes);
 }
 
+static void resize_receive_buffer(cuv_tcp *tcp, int bytes) {
+    cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), bytes, true);
+    tcp->memory.is_fixed = !cuv_tcp_supported().unlocks_buffers;
+}
+
+static bool is_nearby(const cuv_tcp *tcp) {
+    return cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).shortest_us <= NEARBY_US;
+}
+
 // Linux grows a receive buffer only when a round trip brings more bytes than every earlier one, and it also counts
 // those while the buffer was locked. So a buffer that has limited a long path needs a first step, or it may never grow.
-static void restart_buffer_growth(const cuv_tcp *tcp) {
-    int fd = cuv_tcp_fd(tcp);
-    if (!tcp->reading || !tcp->memory.receives_much || cuv_tcp_fd_read_path_stats(fd).shortest_us <= NEARBY_US) return;
+static void restart_buffer_growth(cuv_tcp *tcp) {
+    if (!tcp->reading || !tcp->memory.receives_much || is_nearby(tcp)) return;
 
-    uint32_t size = cuv_tcp_fd_read_memory(fd).receive_buffer;
-    if (size > SMALL_BUFFER && size < 2 * USUAL_BUFFER) cuv_tcp_fd_resize_receive_buffer(fd, 2 * USUAL_BUFFER, true);
+    uint32_t size = cuv_tcp_fd_read_memory(cuv_tcp_fd(tcp)).receive_buffer;
+    if (size > SMALL_BUFFER && size < 2 * USUAL_BUFFER) resize_receive_buffer(tcp, 2 * USUAL_BUFFER);
 }
 
 static void update_receive_lock(cuv_tcp *tcp) {
     cuv_tcp_memory *memory = &tcp->memory;
+    if (memory->is_fixed && memory->receives_much && !memory->is_held) resize_receive_buffer(tcp, GROWN_BUFFER);
+    if (!cuv_tcp_supported().unlocks_buffers) return;
+
     bool is_locked = memory->is_held || memory->narrow_for > 0 || (memory->is_bounded && !memory->receives_much);
     if (memory->is_locked && !is_locked) restart_buffer_growth(tcp);
     memory->is_locked = is_locked;
@@ -68,6 +84,11 @@ static void update_receive_lock(cuv_tcp *tcp) {
 void cuv_tcp_memory_bound_receiving(cuv_tcp *tcp) {
     tcp->memory.is_bounded = true;
     update_receive_lock(tcp);
+    if (!tcp->memory.is_charged || cuv_tcp_supported().unlocks_buffers) return;
+
+    if (cuv_memory_has_room_for_sockets(dialled_count * GROWN_BUFFER) || !is_nearby(tcp)) return;
+    bool has_room = cuv_memory_has_room_for_sockets(dialled_count * USUAL_BUFFER);
+    resize_receive_buffer(tcp, has_room ? USUAL_BUFFER : SMALL_BUFFER);
 }
 
 void cuv_tcp_memory_bound_unsent(cuv_tcp *tcp, int bytes) {
@@ -82,6 +103,8 @@ void cuv_tcp_memory_bound_unsent(cuv_tcp *tcp, int bytes) {
 void cuv_tcp_memory_narrow(cuv_tcp *tcp) {
     int fd = cuv_tcp_fd(tcp);
     setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &(int){NARROW_SEGMENT}, sizeof(int));
+    if (!cuv_tcp_supported().unlocks_buffers) return;
+
     cuv_tcp_fd_resize_receive_buffer(fd, NARROW_BUFFER, false);
     update_receive_lock(tcp);   // unlocked during the handshake, so that the window can scale later
     if (cuv_tcp_fd_read_memory(fd).receive_buffer == NARROW_BUFFER) tcp->memory.narrow_for = PROVEN_BYTES;
@@ -90,7 +113,7 @@ void cuv_tcp_memory_narrow(cuv_tcp *tcp) {
 static void count_toward_widening(cuv_tcp *tcp, size_t count) {
     tcp->memory.narrow_for -= (uint32_t)cuv_smaller(count, tcp->memory.narrow_for);
     if (tcp->memory.narrow_for > 0) return;
-    cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), USUAL_BUFFER, true);
+    resize_receive_buffer(tcp, USUAL_BUFFER);
     update_receive_lock(tcp);
 }
 
@@ -134,11 +157,13 @@ static uint32_t adjust_receiving(cuv_tcp *tcp, uint32_t size, cuv_socket_pressur
     bool is_idle = !tcp->stream.claim && tcp->memory.unmeasured < MIN_STEP;
     bool shrinks = size > SHRUNK_BUFFER && pressure == CUV_PRESSURE_CRITICAL && (is_idle || !tcp->reading);
     if (shrinks) wanted = SHRUNK_BUFFER;
-    if (wanted != size) cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), (int)wanted, true);
 
     // A buffer that is always read holds little, and its size may be what limits the speed.
     bool is_held = pressure != CUV_PRESSURE_NONE && (tcp->memory.is_held || !tcp->reading || shrinks);
     if (is_held == tcp->memory.is_held && wanted == size) return size;
+
+    bool fixes_size = is_held && size <= SHRUNK_BUFFER && !cuv_tcp_supported().unlocks_buffers;
+    if (wanted != size || fixes_size) resize_receive_buffer(tcp, (int)wanted);
     tcp->memory.is_held = is_held;
     update_receive_lock(tcp);
     return wanted;
@@ -234,7 +259,7 @@ void cuv_tcp_memory_record_write(cuv_tcp *tcp, size_t count) {
 // In a burst, all dials come before the first response fills a buffer. So their number counts, too.
 void cuv_tcp_memory_will_dial(cuv_tcp *tcp) {
     tcp->memory.is_dialled = true;
-    if (cuv_memory_has_room_for_sockets(dialled_count++ * USUAL_BUFFER)) return;
+    if (cuv_memory_has_room_for_sockets(dialled_count++ * USUAL_BUFFER) || !cuv_tcp_supported().unlocks_buffers) return;
     cuv_tcp_fd_resize_receive_buffer(cuv_tcp_fd(tcp), SMALL_BUFFER, false);
     update_receive_lock(tcp);
 }

@@ -12,9 +12,11 @@
 #include <linux/sock_diag.h>
 #include <linux/tcp.h>
 #include <poll.h>
+#include <pthread.h>
 #include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #ifndef TCP_RTO_MAX_MS
 #define TCP_RTO_MAX_MS 44   // since Linux 6.15; many headers do not define it yet, and older systems reject it
@@ -25,6 +27,37 @@
 
 static void set_option(int fd, int level, int name, int value) {
     setsockopt(fd, level, name, &value, sizeof value);
+}
+
+// Reading an option shows whether it exists. Setting it does not, because gVisor ignores unknown ones.
+static bool has_option(int fd, int level, int name) {
+    int value;
+    return getsockopt(fd, level, name, &value, &(socklen_t){sizeof value}) == 0;
+}
+
+static cuv_tcp_features features = {true, true, true, true};
+
+static void probe_features(void) {
+    int fd = cuv_tcp_fd_new(AF_INET);
+    if (fd < 0) return;
+    features = (cuv_tcp_features){
+        .unlocks_buffers = has_option(fd, SOL_SOCKET, SO_BUF_LOCK),
+        .caps_retransmit_delay = has_option(fd, IPPROTO_TCP, TCP_RTO_MAX_MS),
+        .reports_memory = has_option(fd, SOL_SOCKET, SO_MEMINFO),
+        .reports_unacknowledged = ioctl(fd, TIOCOUTQ, &(int){0}) == 0};
+    close(fd);
+}
+
+cuv_tcp_features cuv_tcp_supported(void) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, probe_features);
+    return features;
+}
+
+bool cuv_tcp_fd_has_options(int fd) {
+    int no_delay = 1;   // stays for a Unix socket
+    getsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &no_delay, &(socklen_t){sizeof no_delay});
+    return no_delay;
 }
 
 int cuv_tcp_fd_new(int family) { return socket(family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0); }
@@ -40,7 +73,7 @@ void cuv_tcp_fd_limit_retransmit_delay(int fd, int max_interval_ms) {
     // With linear timeouts, the kernel retransmits soon after an outage of two seconds ends. With exponential backoff,
     // it would retransmit only after 3 s.
     set_option(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, 1);
-    set_option(fd, IPPROTO_TCP, TCP_RTO_MAX_MS, max_interval_ms);
+    if (cuv_tcp_supported().caps_retransmit_delay) set_option(fd, IPPROTO_TCP, TCP_RTO_MAX_MS, max_interval_ms);
 }
 
 void cuv_tcp_fd_set_keepalive_idle(int fd, int seconds) { set_option(fd, IPPROTO_TCP, TCP_KEEPIDLE, seconds); }
@@ -61,7 +94,6 @@ void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked) {
 // Linux doubles the value of SO_RCVBUF. The clamp of the window does not follow a larger buffer by itself; before the
 // handshake, it would limit the window scale forever.
 void cuv_tcp_fd_resize_receive_buffer(int fd, int bytes, bool is_connected) {
-    if (!is_connected && setsockopt(fd, SOL_SOCKET, SO_BUF_LOCK, &(int){0}, sizeof(int)) < 0) return;
     set_option(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2);
     if (is_connected) set_option(fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, bytes);
 }
@@ -105,7 +137,12 @@ static struct tcp_info read_tcp_info(int fd) {
 }
 
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged) {
-    (void)written;
+    if (!cuv_tcp_supported().reports_unacknowledged) {
+        // The kernel accepts more only when the peer has taken some.
+        *acknowledged = written;
+        return poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, 0) == 0;
+    }
+
     struct tcp_info info = read_tcp_info(fd);
     // After a lost segment, bytes_acked stops growing for a round trip, which takes seconds on a full, slow link.
     // `delivered` also counts the segments that arrive out of order.

@@ -20,6 +20,13 @@ static int set_close_on_exec(int fd) {
     return fd;
 }
 
+cuv_tcp_features cuv_tcp_supported(void) { return (cuv_tcp_features){.reports_unacknowledged = true}; }
+
+bool cuv_tcp_fd_has_options(int fd) {
+    (void)fd;
+    return false;
+}
+
 int cuv_tcp_fd_new(int family) { return set_close_on_exec(socket(family, SOCK_STREAM, 0)); }
 
 int cuv_tcp_fd_accept(int listener) { return set_close_on_exec(accept(listener, NULL, NULL)); }

@@ -9,6 +9,17 @@
 #include "net/tcp_pace.h"
 #include "system.h"
 
+/// What differs between kernels of one system. Older ones refuse an option, and gVisor accepts some without effect.
+typedef struct cuv_tcp_features {
+    bool unlocks_buffers;          ///< SO_BUF_LOCK (Linux 5.15). Without it, a buffer that was resized never grows.
+    bool caps_retransmit_delay;    ///< TCP_RTO_MAX_MS (Linux 6.15)
+    bool reports_memory;           ///< cuv_tcp_fd_read_memory works
+    bool reports_unacknowledged;   ///< cuv_tcp_fd_unacknowledged works
+} cuv_tcp_features;
+
+/// Returns the features of this kernel. The first call probes them with a socket.
+cuv_tcp_features cuv_tcp_supported(void);
+
 /// Returns a new TCP socket, or -1 with errno set. It is closed on exec.
 int cuv_tcp_fd_new(int family);
 /// Accepts a connection. Returns it, or -1 with errno set. It is closed on exec.
@@ -16,8 +27,8 @@ int cuv_tcp_fd_accept(int listener);
 /// Polls a connection without blocking. Returns POLLIN if the peer has sent data, 0 if it has sent nothing, and any
 /// other value if it has disconnected.
 short cuv_tcp_fd_peer_events(int fd);
-/// Whether accepted sockets have the options of their listening socket.
-enum { CUV_TCP_INHERITS_OPTIONS = CUV_LINUX };
+/// Returns whether an accepted socket has inherited the options of cuv_tcp_set_options, or needs none.
+bool cuv_tcp_fd_has_options(int fd);
 
 /// Whether SO_REUSEADDR lets a socket bind one address of a port whose wildcard address has a listener, and whether it
 /// lets a socket listen on the address of another that is only bound.
@@ -43,10 +54,10 @@ void cuv_tcp_fd_set_keepalive_idle(int fd, int seconds);
 void cuv_tcp_fd_set_user_timeout(int fd, uint32_t milliseconds);
 /// Selects the algorithm for congestion control. Returns 0 or a negated errno.
 int cuv_tcp_fd_set_congestion_control(int fd, const char *name);
-/// Stops or resumes the growth of the receive buffer, where the system can.
+/// Stops or resumes the growth of the receive buffer. Needs `unlocks_buffers`.
 void cuv_tcp_fd_lock_receive_buffer(int fd, bool is_locked);
-/// Sets the size of the receive buffer, which the system may cap (net.core.rmem_max), and locks it. Before the
-/// handshake, it does nothing if the system could not unlock the buffer again.
+/// Sets the size of the receive buffer, which the system may cap (net.core.rmem_max), and locks it. Unlock it
+/// again before the handshake, or it limits the window scale.
 void cuv_tcp_fd_resize_receive_buffer(int fd, int bytes, bool is_connected);
 /// Spreads the packets of a burst over the round trip, where the system can.
 void cuv_tcp_fd_enable_pacing(int fd);
@@ -59,6 +70,7 @@ int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count);
 /// unacknowledged. `written` is the number of bytes that the kernel has accepted so far.
 bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged);
 /// Returns how many bytes the system has accepted that the peer's system has not acknowledged. Also for Unix sockets.
+/// Without `reports_unacknowledged`, it returns 0.
 size_t cuv_tcp_fd_unacknowledged(int fd);
 /// Returns the kernel's measurements of the connection's path; all 0 if they are not available.
 cuv_path_stats cuv_tcp_fd_read_path_stats(int fd);
