@@ -9,8 +9,13 @@ private struct Handler: Sendable {
     let run: @Sendable () -> Void
 }
 
+private struct DiscardHandler: Sendable {
+    let run: @Sendable (UInt64) -> Void
+}
+
 private let abortHandler = Mutex<Handler?>(nil)
 private let loadHandler = Mutex<Handler?>(nil)
+private let discardHandler = Mutex<DiscardHandler?>(nil)
 
 /// Throttles connections when buffer memory is short. As a last resort, it aborts some with `EngineError.noMemory`.
 package enum BufferBudget {
@@ -45,6 +50,12 @@ package enum BufferBudget {
 }
 
 extension Connection {
+    /// Runs `handler` with the number of bytes that a timeout has discarded, on the connection's loop.
+    package static func onDiscard(_ handler: @escaping @Sendable (UInt64) -> Void) {
+        discardHandler.withLock { $0 = DiscardHandler(run: handler) }
+        cuv_stream_set_discard_handler { count in discardHandler.withLock { $0 }?.run(count) }
+    }
+
     /// The owner whose share of the buffer budget this connection uses. The streams of a tunnel inherit it.
     package var bufferOwner: FairShareOwner {
         get { stream.map { FairShareOwner(hash: cuv_stream_account($0)) } ?? .unknown }

@@ -187,6 +187,15 @@ public final class Connection {
     /// The number of written bytes that have not been sent to the peer yet.
     public var queued: Int { stream.map { cuv_stream_queued($0) } ?? 0 }
 
+    /// Changes while the receiver takes bytes, however slowly. A timeout that would discard bytes must check it.
+    package var progress: UInt64 { stream.map { cuv_stream_progress($0) } ?? 0 }
+
+    /// Tells the sender that its bytes still move toward their receiver, so that its timeouts begin again.
+    package func reportProgress() {
+        guard let stream else { return }
+        cuv_stream_report_progress(stream)
+    }
+
     // MARK: Ending
 
     /// Half closes the connection after the queued bytes have been sent.
@@ -219,6 +228,12 @@ public final class Connection {
     public func abort() {
         guard let stream else { return }
         cuv_stream_abort(stream)
+    }
+
+    /// Like `abort`, for a receiver that makes no progress. The handler of `onDiscard` learns of lost bytes.
+    package func timeOut() {
+        guard let stream else { return }
+        cuv_stream_time_out(stream)
     }
 
     /// From now on the connection always closes with a reset, even if the process is killed. For peers that would take

@@ -124,7 +124,8 @@ static void tap_release(cuv_stream *stream) {
 }
 
 static const cuv_stream_ops tap_ops = {
-    "tap", nothing, nothing, tap_write, tap_shut, tap_close, tap_abort, NULL, tap_release, NULL,
+    .name = "tap", .read_start = nothing, .read_stop = nothing, .write = tap_write, .shut = tap_shut,
+    .close = tap_close, .abort = tap_abort, .release = tap_release,
 };
 
 tap *tap_new(cuv_loop *loop) {
@@ -278,7 +279,8 @@ static void pipe_release(cuv_stream *stream) {
 }
 
 static const cuv_stream_ops pipe_ops = {
-    "pipe", pipe_read_start, pipe_read_stop, pipe_write, pipe_shut, pipe_close, pipe_abort, NULL, pipe_release, NULL,
+    .name = "pipe", .read_start = pipe_read_start, .read_stop = pipe_read_stop, .write = pipe_write, .shut = pipe_shut,
+    .close = pipe_close, .abort = pipe_abort, .release = pipe_release,
 };
 
 static pipe_end *pipe_end_new(cuv_loop *loop, uint32_t delay_ms, size_t capacity) {

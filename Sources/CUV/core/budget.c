@@ -387,15 +387,12 @@ static void recompute_claim(cuv_memory_claim *claim) {
     update_totals(claim, backlog_of(stream, claim->held), (int64_t)credit);
 }
 
-// Returns how far sending has progressed. A slow reader can take minutes for one write, so TCP's acknowledgements count
-// as progress too. Reading them costs a system call.
+// Saves the system call if no bytes can be waiting.
 static uint64_t sent_position(const cuv_stream *stream) {
     if (!stream) return 0;
     const cuv_stream *bottom = lowest_carrier(stream);
-    bool has_socket = !stream->ops->grant && bottom->ops->acknowledged;
     bool may_wait = stream->queued > 0 || (bottom->claim && bottom->claim->socket_bytes > 0);
-    uint64_t acknowledged = may_wait && has_socket ? bottom->ops->acknowledged(bottom) : 0;
-    return stream->bytes_written - stream->queued + acknowledged;
+    return stream->bytes_written - stream->queued + (may_wait ? cuv_stream_progress(stream) : 0);
 }
 
 static bool is_stalled_briefly(const cuv_memory_claim *claim, uint64_t now_ms) {

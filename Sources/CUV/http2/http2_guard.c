@@ -183,6 +183,12 @@ static bool waits_for_reader(const http2_stream *stream) {
     return stream->unread > 0 && !(stream->base.flags & CUV_S_CLOSING);
 }
 
+static void record_progress(http2_stream *stream, uint64_t now) {
+    uint64_t before = stream->progress;
+    stream->progress = cuv_stream_progress(&stream->base);
+    if (stream->progress != before) stream->progress_ms = now;
+}
+
 static void check(void *ctx) {
     cuv_http2 *session = ctx;
     uint64_t now = cuv_loop_now_ms(session->loop);
@@ -193,6 +199,7 @@ static void check(void *ctx) {
         uint64_t most = timeout_of(at);
         if (most == UINT64_MAX) continue;
         waits = true;
+        if ((at->base.flags & CUV_S_CLOSING) && at->body.count > 0) record_progress(at, now);
         if (now - at->progress_ms < most || waits_for_reader(at)) continue;
         if (has_surplus(at)) {
             http2_stop_peer(at);
@@ -200,8 +207,7 @@ static void check(void *ctx) {
             continue;
         }
         if (!at->accepted) return http2_fail(session, NGHTTP2_ENHANCE_YOUR_CALM, CUV_E_TIMEOUT);
-        cuv_stream_break(&at->base, CUV_E_TIMEOUT);
-        at->base.ops->abort(&at->base, CUV_E_TIMEOUT);
+        cuv_stream_time_out(&at->base);
     }
     if (waits) http2_watch(session);
 }

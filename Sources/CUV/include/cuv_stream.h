@@ -72,7 +72,9 @@ typedef struct cuv_stream_ops {
     /// `bytes` is 0 if the reader needs more bytes before it can consume any.
     void (*grant)(cuv_stream *stream, size_t bytes);                     ///< returns window credit; NULL: no window
     void (*release)(cuv_stream *stream);              ///< called after on_closed; frees the stream's memory
-    uint64_t (*acknowledged)(const cuv_stream *stream);   ///< grows while the peer's system takes bytes; may be NULL
+    size_t (*undelivered)(const cuv_stream *stream);  ///< bytes that an abort would discard; NULL: `queued`
+    uint64_t (*progress)(const cuv_stream *stream);   ///< see cuv_stream_progress; NULL: that of the carrier
+    void (*report_progress)(cuv_stream *stream);      ///< see cuv_stream_report_progress; NULL: to the carrier
 } cuv_stream_ops;
 
 /// A place in a list (see list.h). Only for stream implementations, like cuv_hook.
@@ -164,6 +166,13 @@ int cuv_stream_write(cuv_stream *stream, const uint8_t *bytes, size_t count, boo
 int cuv_stream_write_spans(cuv_stream *stream, const cuv_span *spans, int count, bool more);
 /// Returns how many bytes were accepted but not sent yet. Loop thread only.
 size_t cuv_stream_queued(const cuv_stream *stream);
+/// Returns a number that changes while the receiver takes bytes, or reports progress. A slow receiver can take minutes
+/// for one write or one window, so every timeout that discards bytes must check it. It can cost a system call.
+/// Loop thread only.
+uint64_t cuv_stream_progress(const cuv_stream *stream);
+/// Tells the sender that its bytes still move toward their receiver, although no window update is due. No effect on
+/// a stream that has no window. Loop thread only.
+void cuv_stream_report_progress(cuv_stream *stream);
 
 /// Half-closes the stream after sending the queue: the peer reads EOF. Later writes return CUV_E_CLOSED. Returns 0 or
 /// an error. Further calls have no effect. Loop thread only.
@@ -171,8 +180,8 @@ int cuv_stream_shut(cuv_stream *stream);
 /// Closes both directions gracefully: sends the queue and discards what the peer still sends. on_closed follows, with
 /// status 0 unless the queue could not be sent. Reader and writer get no more calls. A flow that uses the stream ends
 /// with CUV_E_CLOSED. Loop thread only.
-/// TCP: the close times out after 30 s without progress in sending the queue. Then the peer has 2 s to close its side.
-/// Closing earlier could cause a reset, which would destroy the last bytes that were sent.
+/// TCP: the close times out after 30 s in which the peer has acknowledged nothing. Then the peer has 2 s to close its
+/// side. Closing earlier could cause a reset, which would destroy the last bytes that were sent.
 void cuv_stream_close(cuv_stream *stream);
 /// Like cuv_stream_close, but the peer sees a reset behind the last byte of the queue. For incomplete data: all of it
 /// arrives, and the peer knows that more was to come. Loop thread only.
@@ -180,6 +189,11 @@ void cuv_stream_break_off(cuv_stream *stream);
 /// Closes the stream immediately and discards the queue. The peer sees a reset if the protocol has one. on_broken and
 /// on_closed follow with CUV_E_ABORTED, never inside this call. Further calls have no effect. Loop thread only.
 void cuv_stream_abort(cuv_stream *stream);
+/// Like cuv_stream_abort, with CUV_E_TIMEOUT, for a receiver that makes no progress. If that discards bytes, it calls
+/// the discard handler. Loop thread only.
+void cuv_stream_time_out(cuv_stream *stream);
+/// Sets the function that gets the number of those bytes. It must not use a stream. Any thread.
+void cuv_stream_set_discard_handler(void (*handler)(uint64_t bytes));
 
 /// Returns window credit to the peer for `bytes` bytes that on_read consumed earlier. Only needed if manual_grant is
 /// set: a flow sets it, and returns credit when the sink has sent the bytes. Otherwise credit is returned as soon as

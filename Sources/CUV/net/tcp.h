@@ -46,6 +46,7 @@ typedef struct cuv_tcp {
     bool close_due;                // closes gracefully as soon as the queue is empty
     bool lingering;                // the queue was sent; discards received bytes until the peer has everything
     bool closes_last;              // a graceful close waits for the peer's EOF before it half-closes
+    bool is_watched;               // cuv_tcp_watch_peer was called
     bool moving;                   // the connection continues with a duplicate of the descriptor
     bool resets_if_killed;         // the system resets the connection unless this side has ended it
     bool destroyed;                // the libuv handle is closing
@@ -60,8 +61,8 @@ typedef struct cuv_tcp {
     uint64_t read_at;              // when bytes were last read, in milliseconds of the loop's clock
     uint64_t written_at_read;      // bytes_written at the last read
     uint64_t deadline;             // timeout of a graceful close, in milliseconds of the loop's clock
-    uint64_t last_deadline;        // lingering: latest value of `deadline`
-    size_t unacknowledged;         // lingering: bytes that the peer's system had not acknowledged at the last check
+    uint64_t last_deadline;        // the latest value of `deadline` once everything has arrived
+    size_t undelivered;            // closing: bytes that the peer's system had not acknowledged at the last check
     size_t discarded;              // bytes that were received and discarded since the close
     struct cuv_abort_flag *pair;         // NULL unless the stream is an end of cuv_unix_pair
     cuv_link closing;              // in the loop's list of graceful closes
@@ -87,14 +88,21 @@ static inline cuv_tcp *open_tcp_below(const cuv_stream *stream) {
     return stream->ops == &cuv_tcp_ops && !(stream->flags & CUV_S_CLOSING) ? cuv_tcp_of(stream) : NULL;
 }
 
+/// Returns how many bytes the system has not accepted yet. Unlike `queued`, it follows a partial write.
+static inline size_t cuv_tcp_unwritten(const cuv_tcp *tcp) { return tcp->queue.count + tcp->handle.write_queue_size; }
+
 /// Returns how many bytes the system has accepted.
-static inline uint64_t cuv_tcp_written(const cuv_stream *stream) { return stream->bytes_written - stream->queued; }
+static inline uint64_t cuv_tcp_written(const cuv_stream *stream) {
+    return stream->bytes_written - cuv_tcp_unwritten(cuv_tcp_of(stream));
+}
 
 /// Creates a stream from a connected or new socket. Returns NULL with *error set on failure. Takes ownership of the
 /// file descriptor only on success.
 cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, int *error);
 /// Sets TCP_NODELAY, keep-alive and a limit for the unsent bytes that the system buffers.
 void cuv_tcp_set_options(int fd);
+/// Restores the system's retransmission timeouts, for a socket that is closed before its peer has everything.
+void cuv_tcp_prepare_orphan(int fd);
 /// Sends the corked bytes now. Does not call on_drain inside this call.
 void cuv_tcp_uncork(cuv_tcp *tcp);
 /// Fails the stream, resets the connection and closes the libuv handle.

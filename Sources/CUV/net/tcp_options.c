@@ -18,6 +18,8 @@ enum {
     // that has vanished after two minutes, like the keep-alive probes do, instead of fifteen. TCP_USER_TIMEOUT is no
     // alternative: it also closes connections to peers that respond but do not read.
     MAX_RETRANSMIT_MS = 10000,
+    // The system's own maximum. It drops a closed socket whose probes of a closed window have reached the maximum.
+    ORPHAN_RETRANSMIT_MS = 120000,
 };
 
 static void set_option(int fd, int level, int name, int value) {
@@ -58,6 +60,8 @@ void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes) {
     cuv_tcp *tcp = open_tcp_below(stream);
     if (tcp) cuv_tcp_memory_bound_unsent(tcp, bytes);
 }
+
+void cuv_tcp_prepare_orphan(int fd) { cuv_tcp_fd_limit_retransmit_delay(fd, ORPHAN_RETRANSMIT_MS); }
 
 void cuv_tcp_set_options(int fd) {
     set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);

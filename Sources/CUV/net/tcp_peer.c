@@ -54,8 +54,6 @@ enum { VANISHED_MS = 30000, RECHECK_MS = 1000, PROBE_IDLE_S = 15, PROBE_INTERVAL
 enum { MIN_RETRIES_OF_QUIET_PEER = 5 };
 
 static void fail_if_peer_vanished(cuv_tcp *tcp, uint8_t min_retries) {
-    if (tcp->close_due) return;   // a graceful close has its own timeouts
-
     cuv_peer_silence silence = cuv_tcp_fd_read_peer_silence(cuv_tcp_fd(tcp));
     uint32_t elapsed_ms = silent_ms(silence, true);
     if (elapsed_ms < VANISHED_MS) return cuv_timer_arm(tcp->timer, VANISHED_MS - elapsed_ms);
@@ -70,6 +68,7 @@ void cuv_tcp_watch_peer(cuv_stream *stream, bool keeps_probe_idle) {
     cuv_tcp *tcp = open_tcp_below(stream);
     if (!tcp || tcp->timer) return;
 
+    tcp->is_watched = true;
     if (!keeps_probe_idle) cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
     setsockopt(cuv_tcp_fd(tcp), IPPROTO_TCP, TCP_KEEPINTVL, &(int){PROBE_INTERVAL_S}, sizeof(int));
     tcp->timer = cuv_timer_new(stream->loop, keeps_probe_idle ? check_quiet_peer : check_peer, tcp);

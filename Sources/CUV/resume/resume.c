@@ -36,6 +36,7 @@ typedef struct resumable {
     uint64_t room;             // maximum number of bytes that were sent and not acknowledged
     yamux_window window;
     yamux_growth growth;
+    uint64_t acks;             // the peer's ACK frames so far, including those that only report progress
     uint64_t measured_ns;      // when the last ping was sent
     cuv_timer *timer;          // exists only while an ACK or the peer's end is due
     path_monitor *watch;         // only at the end that dials
@@ -264,7 +265,8 @@ static void fail(resumable *r, int error, int reason) {
 static void on_timer(void *ctx) {
     resumable *r = ctx;
     drop_timer(r);
-    if (r->is_closed) fail(r, CUV_E_TIMEOUT, CW_RESUME_ABORTED);
+    if (r->is_closed && r->kept.count > 0) cuv_stream_time_out(&r->base);
+    else if (r->is_closed) fail(r, CUV_E_TIMEOUT, CW_RESUME_ABORTED);
     else if (r->end.told != r->end.received) send_ack(r);
 }
 
@@ -331,7 +333,8 @@ static void handle_ack(resumable *r, size_t count) {
     if (count > 0 || r->end.sent == r->end.acked) path_monitor_record_ack(r->watch, r->end.sent - r->end.acked);
     r->awaits_ack = false;
     grow_send_room(r);
-    if (r->is_closed && count > 0) arm_close_timeout(r);
+    r->acks += 1;
+    if (r->is_closed && (count > 0 || r->kept.count > 0)) arm_close_timeout(r);
     send_pending(r, false);
     cuv_stream_set_queued(&r->base, unsent_bytes(r));
 }
@@ -629,6 +632,13 @@ static void grant_window(cuv_stream *stream, size_t bytes) {
     send_ack(r);
 }
 
+static size_t undelivered_bytes(const cuv_stream *stream) { return resumable_of(stream)->kept.count; }
+static uint64_t progress(const cuv_stream *stream) { return resumable_of(stream)->acks; }
+
+static void report_progress(cuv_stream *stream) {
+    if (!resumable_of(stream)->is_over) send_ack(resumable_of(stream));
+}
+
 static void free_stream(cuv_stream *stream) {
     resumable *r = resumable_of(stream);
     const cuv_resume_events *events = r->events;
@@ -653,6 +663,9 @@ static const cuv_stream_ops resume_ops = {
     .abort = abort_now,
     .grant = grant_window,
     .release = free_stream,
+    .undelivered = undelivered_bytes,
+    .progress = progress,
+    .report_progress = report_progress,
 };
 
 int64_t cuv_resume_unacknowledged(const cuv_stream *stream) {

@@ -232,6 +232,19 @@ static void grant(cuv_stream *base, size_t bytes) {
     yamux_due(stream, YAMUX_GRANT_DUE);
 }
 
+static uint64_t progress(const cuv_stream *base) {
+    const yamux_stream *stream = (const yamux_stream *)base;
+    return base->bytes_written - stream->queue.count + stream->updates;
+}
+
+// The report also keeps this end of a half-closed stream from timing out.
+static void report_progress(cuv_stream *base) {
+    yamux_stream *stream = of(base);
+    if (stream->state & (YAMUX_GONE | YAMUX_WAITING | YAMUX_SYN_DUE | YAMUX_ACK_HELD)) return;
+    if (stream->deadline.next && !(stream->state & YAMUX_CLOSED)) yamux_watch_half(stream);
+    yamux_put(stream->session, CW_YAMUX_WINDOW, 0, stream->id, 0);
+}
+
 static void release(cuv_stream *base) {
     yamux_stream *stream = of(base);
     cuv_yamux *session = stream->session;
@@ -255,6 +268,8 @@ static const cuv_stream_ops yamux_ops = {
     .abort = abort_now,
     .grant = grant,
     .release = release,
+    .progress = progress,
+    .report_progress = report_progress,
 };
 
 yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner *owner, void *ctx) {

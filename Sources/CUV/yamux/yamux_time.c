@@ -121,11 +121,15 @@ void yamux_take_pong(cuv_yamux *session, uint32_t opaque) {
     yamux_tell_served(session);
 }
 
+static uint64_t progress_of(const yamux_stream *stream) {
+    return stream->base.bytes_read + cuv_stream_progress(&stream->base);
+}
+
 static void watch(yamux_stream *stream, cuv_link *list, uint64_t timeout_ms) {
     cuv_yamux *session = stream->session;
     cuv_link_remove(&stream->deadline);
     stream->until_ms = cuv_loop_now_ms(session->loop) + timeout_ms;
-    stream->moved = stream->base.bytes_read + stream->base.bytes_written - stream->queue.count;
+    stream->moved = progress_of(stream);
     cuv_list_add(list, &stream->deadline);
     yamux_need_timer(session, stream->until_ms);
 }
@@ -139,9 +143,9 @@ void yamux_watch_lingering(yamux_stream *stream) {
 }
 
 static void end_half_closed(yamux_stream *stream) {
-    if (stream->moved != stream->base.bytes_read + stream->base.bytes_written - stream->queue.count)
-        yamux_watch_half(stream);
-    else yamux_reset(stream, CUV_E_TIMEOUT);
+    if (stream->moved != progress_of(stream)) return yamux_watch_half(stream);
+    cuv_link_remove(&stream->deadline);
+    cuv_stream_time_out(&stream->base);
 }
 
 static void end_lingering(yamux_stream *stream) { yamux_reset(stream, 0); }

@@ -63,10 +63,10 @@ public final class Relay: ConnectionHandler, FlowHandler {
 
     /// Systems keep a closed connection for a minute. Only then do they answer a keepalive probe with a reset.
     private static let orphanTimeout: TimeAmount = .minutes(1)
-    private static let orphanCheckInterval: TimeAmount = .seconds(10)
-    /// Up to this size, a client's last bytes fit into the socket of a service that is not reading.
+    private static let halfClosedCheckInterval: TimeAmount = .seconds(10)
+    /// Up to this size, a client's last bytes fit into the agent's window, even if the service is not reading.
     private static let maxRequestSize: UInt64 = 64 << 10
-    /// A larger upload may still wait in the agent, so its service gets this long to read it.
+    /// Without resumption, a larger upload may still wait in a node, so its service gets this long to read it.
     private static let uploadTimeout: TimeAmount = .minutes(5)
 
     private let first: Connection
@@ -87,6 +87,8 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private var secondEndedFirst: Bool?
     private var lastReply: UInt64 = 0
     private var wasThrottled = false
+    /// A side has sent bytes after the other one broke.
+    private var hasUnwantedBytes = false
     /// Called if the first connection ends its direction after bytes that have got no reply, with their number and age.
     package var onUnansweredEnd: ((_ bytes: UInt64, _ age: TimeAmount) -> Void)?
     /// Called for the first error, before the relay closes its connections.
@@ -146,6 +148,9 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// Whether the first connection has ended its direction, all of it was passed on, and the other is still open.
     public var isHalfClosedByFirst: Bool { !isEnding && flows[Self.forth] == nil && second.queued == 0 }
 
+    /// Changes while the far end of a resumable second connection passes bytes on. Otherwise pings would change it.
+    package var reportedProgress: UInt64 { second.unacknowledged?.isEndToEnd == true ? second.progress : 0 }
+
     /// Aborts both connections once `isHalfClosedByFirst`, so the reset follows the last byte and the half-close.
     public func abortAfterFirstEnds() {
         abortsAfterFirst = true
@@ -173,6 +178,11 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     private func note(_ error: EngineError) {
+        // A timeout has discarded the last bytes, so the reset before it was no normal end.
+        if error == .timeout, isReset {
+            failure = error
+            leftUnread = false
+        }
         guard failure == nil else { return }
         failure = error
         leftUnread = isReset && running < 2
@@ -223,18 +233,23 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     /// A client that has exited looks like one that has half-closed and waits, until its system resets a keepalive
-    /// probe. No event reports that reset, and a service that ignores the end of its input would never cause one.
+    /// probe. No event reports that reset, and a service that ignores the end of its input would never cause one. The
+    /// agent still delivers all bytes: it passes the reset on when the service has acknowledged them.
     private func watchHalfClosedClient(isUpload: Bool) {
+        let orphanedAt = first.loop.now + (isUpload ? Self.uploadTimeout : Self.orphanTimeout)
+        var progress: UInt64 = 0
         restTimer = Timer(on: first.loop) { [unowned self] in
-            guard first.carrier == "tcp" || first.carrier == "tls" else { return }
-            guard first.isReset, isHalfClosedByFirst else {
-                first.setProbeIdle(Self.orphanCheckInterval)
-                restTimer?.arm(Self.orphanCheckInterval)
-                return
+            // No flow reports the progress of the last bytes any more.
+            if exchange(&progress, with: second.progress) != progress { first.reportProgress() }
+            restTimer?.arm(Self.halfClosedCheckInterval)
+
+            guard first.loop.now >= orphanedAt, first.carrier == "tcp" || first.carrier == "tls" else { return }
+            guard first.isReset, isHalfClosedByFirst, second.unacknowledged?.count == 0 else {
+                return first.setProbeIdle(Self.halfClosedCheckInterval)
             }
             sourceBroke(Self.forth, .reset)
         }
-        restTimer?.arm(isUpload ? Self.uploadTimeout : Self.orphanTimeout)
+        restTimer?.arm(Self.halfClosedCheckInterval)
     }
 
     private func directionEnded() {
@@ -270,21 +285,27 @@ public final class Relay: ConnectionHandler, FlowHandler {
         // The sink had ended its direction, but its last bytes may still be queued for the source.
         guard flows[1 - tag] != nil else { return breakOff() }
         // The bytes of the source are discarded, so that it never waits for the sink.
-        (tag == Self.forth ? first : second).startReading()
-        watchRest()
+        let receiver = tag == Self.forth ? first : second
+        receiver.startReading()
+        watchRest(for: receiver)
     }
 
-    private func watchRest() {
-        let before = restBytes
+    /// A service may take any time to read a complete job, unless it sends: a client that has left would reset it, too.
+    private func watchRest(for receiver: Connection) {
+        let before = receiver.progress
         restTimer = Timer(on: first.loop) { [unowned self] in
-            if restBytes == before { fail(.timeout) } else { watchRest() }
+            let isAwaited = receiver === second && first.hasEnded && !hasUnwantedBytes
+            guard receiver.progress == before, !isAwaited else { return watchRest(for: receiver) }
+            receiver.timeOut()
+            fail(.timeout)
         }
         restTimer?.arm(Self.restTimeout)
     }
 
-    private var restBytes: UInt64 { flows.reduce(0) { $0 + ($1?.bytes ?? 0) } }
-
-    public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int { bytes.count }
+    public func connection(_ connection: Connection, didRead bytes: UnsafeRawBufferPointer) -> Int {
+        hasUnwantedBytes = true
+        return bytes.count
+    }
 
     public func connectionDidClose(_ connection: Connection, error: EngineError?) {
         open -= 1

@@ -16,7 +16,7 @@ package struct UploadProgress: Equatable, Sendable {
             switch upload.state {
             case .dialing: dials += 1
             case .relaying(let relay):
-                read &+= relay.bytes.sent
+                read &+= relay.bytes.sent &+ relay.reportedProgress
                 unacknowledged += relay.second.unacknowledged?.count ?? 0
             case .finished: break
             }

@@ -53,6 +53,10 @@ extension Message {
             "The buffers are full, so the slowest requests were aborted or long heads refused.",
             fix: "Raise the memory limit, or add nodes."),
         .warning(
+            "discarded bytes: their receiver stopped reading",
+            "A client or service read nothing before a timeout, so the last bytes of its connection were discarded.",
+            fix: "Check the receiver. For a TCP session, the access log and the audit log name it, with `timed out`."),
+        .warning(
             unclear: "connection lost on its way to another loop",
             "A client's connection was lost while it moved to another event loop.",
             fix: "If this repeats, check the limits of open files and memory."),

@@ -14,7 +14,7 @@ struct ClientDeadlines {
     /// The bytes of both bodies at the last check.
     var bytes: UInt64 = 0
     var progressAt: Deadline = .distantPast
-    /// The bytes of the upload at the last check.
+    /// The progress of the upload at the last check.
     var uploaded: UInt64 = 0
 }
 
@@ -97,8 +97,22 @@ extension ClientConnection {
             return
         }
         if known.hasEnded, !request.exchange.isUploading { return checkHalfClosedClient() }
+        if !request.exchange.isUploading { return checkQueuedUpload() }
         // If data is queued for the upstream, the upstream is the slow side. The response timeout covers that.
         handle(.uploadWatched(moving: bodyBytes != clocks.bytes || (upstream.connection?.queued ?? 0) > 0))
+    }
+
+    /// The response timeout begins again while the upstream takes the rest of an upload that has left the client.
+    func watchQueuedUpload() {
+        guard (upstream.connection?.queued ?? 0) > 0, !request.exchange.isUploading else { return }
+        _ = pollUploadProgress()
+        clocks.check = min(clocks.check, proxy.loop.now + .seconds(1))
+    }
+
+    private func checkQueuedUpload() {
+        guard request.exchange.phase == .waiting, (upstream.connection?.unacknowledged?.count ?? 0) > 0 else { return }
+        clocks.check = proxy.loop.now + .seconds(1)
+        if pollUploadProgress() { setTimeout(responseTimeout) }
     }
 
     /// Time without progress after which the response to a half-closed client is aborted.
@@ -116,9 +130,14 @@ extension ClientConnection {
         guard state == .exchange, phase != .upgraded, !request.exchange.isUploading else { return }
 
         let now = proxy.loop.now
-        if phase != .responding || bodyBytes != clocks.bytes { clocks.progressAt = now }
-        clocks.bytes = bodyBytes
-        if downstream.isReset || now - clocks.progressAt >= Self.endedClientTimeout { return handle(.clientGone) }
+        let progress = bodyBytes &+ downstream.progress
+        if phase != .responding || progress != clocks.bytes { clocks.progressAt = now }
+        clocks.bytes = progress
+        if downstream.isReset { return handle(.clientGone) }
+        guard now - clocks.progressAt < Self.endedClientTimeout else {
+            downstream.timeOut()
+            return handle(.clientGone)
+        }
 
         clocks.check = now + .seconds(1)
         updateDeadline()
@@ -129,8 +148,8 @@ extension ClientConnection {
         request.record.requestBytes &+ request.record.responseBytes &+ flows.bytes
     }
 
-    private func pollUploadProgress() -> Bool {
-        let bytes = flows.upload?.bytes ?? request.message.bodyToCome
+    func pollUploadProgress() -> Bool {
+        let bytes = (flows.upload?.bytes ?? request.message.bodyToCome) &+ (upstream.connection?.progress ?? 0)
         defer { clocks.uploaded = bytes }
         return bytes != clocks.uploaded
     }
@@ -138,6 +157,6 @@ extension ClientConnection {
     /// Whether the upload waits for the upstream, either to read more or to send 100 Continue.
     private func uploadIsStuck() -> Bool {
         let isAwaited = request.exchange.awaitsContinue && request.record.requestBytes + (flows.upload?.bytes ?? 0) == 0
-        return !pollUploadProgress() && (isAwaited || (upstream.connection?.queued ?? 0) > 0)
+        return isAwaited || (!pollUploadProgress() && (upstream.connection?.queued ?? 0) > 0)
     }
 }

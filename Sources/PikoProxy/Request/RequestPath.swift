@@ -152,6 +152,7 @@ extension ClientConnection {
         case .stopUpload: if flows.stopUpload(record: &request.record) { downstream.startReading() }
         case .startClock:
             if request.sendsHeartbeats { clocks.check = known.beganAt + DialHeartbeat.interval }
+            if request.record.requestBytes > 0 { watchQueuedUpload() }
             setTimeout(responseTimeout)
         case .stopClock: setTimeout(.zero)
         case .startLinger: startLinger()
@@ -180,7 +181,7 @@ extension ClientConnection {
     }
 
     /// 0: no limit.
-    private var responseTimeout: TimeAmount {
+    var responseTimeout: TimeAmount {
         request.tcp == nil ? (isUntimed ? .zero : proxy.settings.timeout) : proxy.settings.connectTimeout
     }
 
@@ -216,7 +217,7 @@ extension ClientConnection {
     private func sendRequest() {
         guard !isTCPStream else { return }
         RequestWriter(proxy: proxy).send(&request, of: downstream, to: &upstream)
-        if request.exchange.isUploading { clocks.uploaded = flows.upload?.bytes ?? request.message.bodyToCome }
+        if request.exchange.isUploading { _ = pollUploadProgress() }
     }
 
     /// Reads more of a buffered body. Returns how many bytes were consumed.

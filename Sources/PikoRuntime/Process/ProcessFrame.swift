@@ -108,6 +108,9 @@ package final class ProcessFrame<Member: EndingLoop, Control: EndingControl> {
         tls.warn()
         BufferBudget.setAbortHandler { [log] in log.warnOfMemoryShortage() }
         BufferBudget.setLoadHandler { [log, mainThread] in mainThread.runSoon { SystemLimits.refresh(log: log) } }
+        Connection.onDiscard { [log] count in
+            log.peer(.warn, "discarded bytes: their receiver stopped reading") { $0.add("bytes", count) }
+        }
         let control: LoopBound<Control>
         do throws(EngineError) {
             let loop = try EventLoop(name: "control")

@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: MIT
+# No timeout discards bytes while their receiver makes progress, and each discard is logged.
+
+import contextlib
+import os
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from harness.ports import free_port
+from harness.process import PikoProcess
+from peer.service import Service, reply
+from peer.wire import Wire, address, connect
+
+pytestmark = [pytest.mark.plain("the peers are bare sockets"), pytest.mark.tokenless("the peers are bare sockets")]
+DISCARDED = "discarded bytes: their receiver stopped reading"
+NO_RESUMPTION = ("--connect.resume", "0")
+JOB = os.urandom(1_000_000)
+
+
+def small_socket():
+    sock = socket.socket()
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    return sock
+
+
+def read_slowly(sock, seconds, rate=300, total=None):
+    """Reads at the rate for some time, and then the rest at once."""
+    received, fast_from = bytearray(), time.monotonic() + seconds
+    time.sleep(0 if rate else seconds)
+    with contextlib.suppress(ConnectionResetError):
+        while len(received) != total and (data := sock.recv(rate if time.monotonic() < fast_from else 65536)):
+            received += data
+            time.sleep(len(data) / rate if time.monotonic() < fast_from else 0)
+    return bytes(received)
+
+
+@contextlib.contextmanager
+def device(serve):
+    """A service with a small TCP window. Yields its address, and the future result of `serve` for one connection."""
+
+    def accept():
+        with listener.accept()[0] as sock:
+            return serve(sock)
+
+    with small_socket() as listener, ThreadPoolExecutor(1) as thread:
+        listener.bind(("127.0.0.1", free_port()))
+        listener.listen()
+        listener.settimeout(60)
+        yield f"127.0.0.1:{listener.getsockname()[1]}", thread.submit(accept)
+
+
+def audit_line(agent):
+    return agent.wait_line(lambda line: line["msg"] == "session ended", 60)
+
+
+def download(node, seconds, rate):
+    with small_socket() as client:
+        client.connect(address(node.proxy))
+        client.sendall(b"GET / HTTP/1.1\r\nHost: web.example.com\r\nConnection: close\r\n\r\n")
+        return read_slowly(client, seconds, rate).partition(b"\r\n\r\n")[2]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize("rate", [300, 0], ids=["slow", "out of paper"])
+@pytest.mark.parametrize("flags", [(), NO_RESUMPTION], ids=["resumable", "plain"])
+def test_a_printer_gets_the_whole_job_of_a_client_that_has_exited(piko, flags, rate):
+    node, job = piko.server(), JOB[:60_000]
+    with device(lambda sock: read_slowly(sock, 125, rate)) as (addr, received):
+        agent = piko.agent("tcp", node, "printer", addr)
+        with connect(piko.forward(node, "printer", *flags).addr) as client:
+            client.sendall(job)
+        assert received.result() == job
+    assert "error" not in audit_line(agent) and DISCARDED not in agent.log
+
+
+@pytest.mark.long
+@pytest.mark.timeout(760)
+def test_a_half_closed_stream_outlasts_its_timeout_while_the_service_reads(piko):
+    def answer(sock):
+        received = read_slowly(sock, 620, rate=200)
+        sock.sendall(b"done")
+        return received
+
+    node = piko.server()
+    with device(answer) as (addr, received):
+        piko.agent("tcp", node, "printer", addr)
+        with Wire(connect(piko.forward(node, "printer", *NO_RESUMPTION).addr, 700)) as client:
+            client.send(JOB[:400_000])
+            client.shut()
+            assert client.read_to_end() == b"done" and received.result() == JOB[:400_000]
+
+
+@pytest.mark.slow
+def test_a_forward_waits_for_the_slow_service_of_its_command(piko, tmp_path):
+    node, port = piko.server(), free_port()
+    (tmp_path / "job").write_bytes(JOB)
+    with device(lambda sock: read_slowly(sock, 45)) as (addr, received):
+        piko.agent("tcp", node, "printer", addr)
+        words = ["forward", port, "printer", "--connect.url", node.proxy_url, "--grace-period", "1s", "--"]
+        forward = piko.start(PikoProcess, "forward", [*words, "bash", "-c", f"cat {tmp_path}/job >/dev/tcp/127.0.0.1/{port}"])
+        forward.checked = True
+        assert forward.wait(90) == 0 and received.result() == JOB
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "rate"), [(200_000, 300), (20_000, 0)], ids=["queued", "in the kernel"])
+def test_a_slow_client_gets_the_whole_response_before_a_close(piko, size, rate):
+    node = piko.server()
+    with Service(reply(body=JOB[:size])) as service:
+        piko.agent("http", node, "web", service.addr)
+        assert download(node, 55, rate) == JOB[:size]
+    assert DISCARDED not in node.log
+
+
+@pytest.mark.slow
+def test_a_client_that_reads_nothing_still_times_out_and_that_is_logged(piko):
+    node = piko.server()
+    with Service(reply(body=JOB[:200_000])) as service:
+        piko.agent("http", node, "web", service.addr)
+        received = download(node, 35, rate=0)
+    assert 0 < len(received) < 200_000
+    assert node.wait_line(lambda line: line["msg"] == DISCARDED)["bytes"] == 200_000 - len(received)
+
+
+@pytest.mark.slow
+def test_the_audit_log_reports_bytes_that_a_service_has_not_read(piko):
+    """The service has ended its direction, so the client's reset alone would be a normal end."""
+
+    def stall(sock):
+        sock.shutdown(socket.SHUT_WR)
+        return read_slowly(sock, 36, rate=0)
+
+    node = piko.server()
+    with device(stall) as (addr, received):
+        agent = piko.agent("tcp", node, "printer", addr)
+        with Wire(connect(piko.forward(node, "printer").addr)) as client:
+            client.send(JOB[:60_000])
+            assert client.read_to_end() == b""
+            time.sleep(1)
+            client.reset()
+        assert len(received.result()) < 60_000
+    assert audit_line(agent)["error"] == "timed out" and DISCARDED in agent.log
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("rate", "status"), [(20_000, b"200"), (0, b"504")])
+def test_the_response_timeout_begins_when_the_service_stops_reading(piko, rate, status):
+    def serve(sock):
+        head = b""
+        while not head.endswith(b"\r\n\r\n"):
+            head += sock.recv(1)
+        body = read_slowly(sock, 9, rate, total=200_000)
+        with contextlib.suppress(OSError):
+            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        return body
+
+    node = piko.server()
+    with device(serve) as (addr, received), Wire(connect(node.proxy, 30)) as client:
+        piko.agent("http", node, "web", addr, "--timeout", "3s")
+        client.send(b"PUT / HTTP/1.1\r\nHost: web.example.com\r\nContent-Length: 200000\r\n\r\n" + JOB[:200_000])
+        assert client.read_until(b"\r\n").split()[1] == status
+        assert not rate or received.result() == JOB[:200_000]
