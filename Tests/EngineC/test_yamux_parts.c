@@ -3,6 +3,7 @@
 // simulated connections and readers.
 #include "tunnel_support.h"
 
+#include "yamux/lane_rate.h"
 #include "yamux/yamux_types.h"
 
 enum { IDS = 4000 };
@@ -252,7 +253,47 @@ static void windows_do_not_grow_while_they_hold_more_than_a_lowered_limit(void) 
     yamux_limit_growth(512 << 20);
 }
 
+static uint32_t borrow(yamux_window *window, yamux_growth *growth, uint64_t now_ms) {
+    yamux_window_init(window, now_ms * 1000000);
+    if (!yamux_window_ask_loan(window, growth, 1, now_ms)) return 0;
+    return yamux_window_announce(window, growth, now_ms * 1000000, UINT32_MAX);
+}
+
+static void a_remembered_window_is_a_limited_loan(void) {
+    static yamux_window windows[50];
+    yamux_growth growth = yamux_growth_new(16 << 20, 64 << 20);
+    yamux_growth_learn(&growth, 150000000);
+    yamux_growth_remember(&growth, &(yamux_window){.size = 8 << 20}, 2 << 20, 1000);
+
+    uint64_t total = 0;
+    for (int i = 0; i < 50; i++) total += borrow(&windows[i], &growth, 2000);
+    CHECK_EQUAL(windows[0].size, 2 << 20);
+    CHECK(total > 7 << 20 && total <= 8 << 20);
+    for (int i = 0; i < 50; i++) yamux_window_end(&windows[i], &growth);
+    CHECK_EQUAL(growth.taken + growth.lent, 0);
+
+    CHECK_EQUAL(borrow(windows, &growth, 31000), 0);
+    yamux_growth_learn(&growth, 9000000);
+    CHECK_EQUAL(borrow(windows, &growth, 2000), 0);
+}
+
+static uint64_t measure_rate(lane_rate *rate, size_t bytes, uint64_t queued_ms) {
+    lane_rate_record_sent(rate, bytes, true, 0);
+    lane_rate_record_ping(rate);
+    lane_rate_record_answer(rate, 0, queued_ms * 1000000);
+    return rate->per_second;
+}
+
+static void only_a_queue_lowers_the_rate_of_a_hidden_path(void) {
+    lane_rate rate = {0};
+    CHECK_EQUAL(measure_rate(&rate, 250000, 9), 25000000);
+    CHECK_EQUAL(measure_rate(&rate, 2000, 0), 25000000);
+    CHECK_EQUAL(measure_rate(&rate, 250000, 1004), 250000);
+}
+
 int main(void) {
+    a_remembered_window_is_a_limited_loan();
+    only_a_queue_lowers_the_rate_of_a_hidden_path();
     windows_do_not_grow_while_they_hold_more_than_a_lowered_limit();
     the_table_is_a_set_of_ids();
     the_window_meets_the_bandwidth_delay_product();

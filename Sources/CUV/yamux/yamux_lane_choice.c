@@ -3,16 +3,20 @@
 //
 // Lanes help in two cases. The path loses packets without being congested. Or the sender is blind, which means that its
 // TCP connection ends at a proxy or an ingress that hides the real path. There, a whole window of each long stream
-// would queue in front of all other frames. A new connection begins with slow start, so short bursts and a stream that
-// is alone stay in the tunnel. Any other stream takes a free lane. If there is none, a long stream waits briefly for a
-// new lane, and then shares one.
+// would queue in front of all other frames. But a lane takes round trips to open, and begins with slow start. So short
+// bursts stay in the tunnel, and so does a stream that is alone. A blind sender also leaves there what the path
+// delivers quickly, by its measured rate. Any other stream takes a free lane. If there is none, a long stream waits
+// briefly for a new lane, and then shares one.
 #include "yamux_lanes.h"
 
 enum {
     OBSERVE_MS = 20,
     SLOW_MS = 100,        // a stream that takes longer in the tunnel needs a lane, even if it is not long
     HOLD_MS = 700,        // maximum wait for a lane, plus eight round trips
-    TUNNEL_START = 2048,  // bytes of a stream that a blind sender sends in the tunnel before it waits for a lane
+    TUNNEL_START = 2048,  // bytes of a stream that a blind sender may always send in the tunnel
+    SMALL_MS = 3000,      // how long after a small stream further ones are expected
+    QUEUE_MS = 200,       // the queue that long streams may build in the tunnel, if no small ones are expected
+    QUEUE_SHARE = 8,      // if some are, the queue is this fraction of a round trip
 };
 
 // Where a stream sends next: in the tunnel, in the tunnel up to route->allowance bytes, nowhere yet, or on its lane.
@@ -46,25 +50,39 @@ static bool would_lanes_help(const yamux_lanes *lanes, uint64_t now) {
 
 // Tracking the activity of streams.
 
-static void record_activity(yamux_lanes *lanes, uint32_t id) {
+void lanes_record_small_stream(yamux_lanes *lanes, uint32_t id) {
     if (id != lanes->last_stream) lanes->other_ms = lanes->last_ms;
     lanes->last_stream = id;
     lanes->last_ms = session_now_ms(lanes->session);
 }
 
-static bool is_only_sender(const yamux_lanes *lanes, const yamux_stream *stream, uint64_t now) {
+// A large call begins with a short write, too: its head. So that counts only beside an older transfer. Otherwise a
+// stream shows that it is small when it ends, or when it sends another short message.
+static bool is_small_message(const yamux_lanes *lanes, const yamux_stream *stream, size_t count, uint64_t now) {
+    if (stream->burst > 0 || count > YAMUX_FRESH) return false;
+    if (stream->route && now - stream->route->active_ms <= LANE_PAUSE_MS) return false;
+    if (stream->base.bytes_written > 0) return true;
+    if (lanes->busy_count == 0) return false;
+
+    const stream_lane_state *oldest = CUV_CONTAINER(lanes->busy.next, stream_lane_state, busy);
+    bool is_sending = oldest->stream->queue.count > 0 || now - oldest->active_ms < lanes->round_trip_ms / 2;
+    return is_sending && now - oldest->began_ms > lanes->round_trip_ms;
+}
+
+static bool expects_small_streams(const yamux_lanes *lanes, const yamux_stream *stream, uint64_t now) {
     uint64_t other_ms = stream->id == lanes->last_stream ? lanes->other_ms : lanes->last_ms;
-    return lanes->busy_count <= 1 && (!other_ms || now - other_ms > LANE_PAUSE_MS);
+    return other_ms && now - other_ms <= SMALL_MS;
 }
 
 void lane_record_sent(stream_lane_state *route, size_t count) {
     route->sent += (uint32_t)count;
     if (!route->busy.next) return;
     yamux_lanes *lanes = route->stream->session->lanes;
-    record_activity(lanes, route->stream->id);
-    route->moved = (uint32_t)cuv_smaller(route->moved + count, LANE_LONG);
-    if (route->stream->burst >= YAMUX_FRESH) route->active_ms = lanes->last_ms;
-    if (route->lane && lanes->lossy_ms) lanes->lossy_ms = lanes->last_ms;
+    uint64_t now = session_now_ms(lanes->session);
+    route->moved = (uint32_t)cuv_smaller(route->moved + count, INT32_MAX);
+    if (route->stream->burst >= YAMUX_FRESH) route->active_ms = now;
+    if (route->lane && lanes->lossy_ms) lanes->lossy_ms = now;
+    if (lanes->is_blind) lane_rate_record_sent(&lanes->rate, count, !route->lane, cuv_now_ns());
 }
 
 void lane_unassign_stream(stream_lane_state *route) {
@@ -91,6 +109,8 @@ static void mark_busy(yamux_lanes *lanes, stream_lane_state *route, uint64_t now
             route->moved = 0;
             route->began_ms = now;
         }
+        // The time between transfers says nothing about the path.
+        if (lanes->busy_count == 0) lanes->rate.current = (lane_sample){0};
         cuv_list_add(&lanes->busy, &route->busy);
         lanes->busy_count += 1;
         lanes_start_ticking(lanes);
@@ -128,15 +148,40 @@ static connection_choice stay_or_rebalance(const yamux_lanes *lanes, stream_lane
     return best && best->load + 1 < route->lane->load ? assign_to_lane(route, best) : LANE;
 }
 
-static connection_choice allow_in_tunnel_up_to(stream_lane_state *route, uint32_t total) {
-    if (route->moved >= total) return HOLD;
-    route->allowance = total - route->moved;
-    return TUNNEL_BY_ALLOWANCE;
+// Returns how many bytes of a burst one stream of a blind sender may put into the tunnel. Without small streams, the
+// path may be so fast that the receiver's windows are limit enough.
+static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small) {
+    uint64_t queue_ms = expects_small ? lanes->round_trip_ms / QUEUE_SHARE : QUEUE_MS;
+    uint64_t share = lanes->rate.per_second * queue_ms / 1000 / lanes->busy_count;
+    if (!expects_small && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
+    return share > TUNNEL_START ? (uint32_t)cuv_smaller(share, INT32_MAX) : TUNNEL_START;
 }
 
-// Chooses for a stream that has no lane, while other streams are sending too.
+// A stream that must wait may do so only because the estimate is too low.
+static connection_choice allow_in_tunnel_up_to(yamux_lanes *lanes, stream_lane_state *route, uint32_t total) {
+    if (route->moved < total) {
+        route->allowance = total - route->moved;
+        return TUNNEL_BY_ALLOWANCE;
+    }
+    if (route->began_ms + lanes->round_trip_ms > session_now_ms(lanes->session) && lanes->rate.current.in_tunnel > 0) {
+        lanes->needs_rate = true;
+        if (!lanes->session->pinging) cuv_loop_soon(lanes->session->loop, &lanes->review);
+    }
+    return HOLD;
+}
+
+static uint64_t max_hold_ms(const yamux_lanes *lanes) { return HOLD_MS + 8ull * lanes->round_trip_ms; }
+
+// Chooses for a stream that has no lane, while other streams are sending too. `share`: see tunnel_share.
 static connection_choice choose_under_contention(
-    yamux_lanes *lanes, stream_lane_state *route, size_t pending, uint64_t now) {
+    yamux_lanes *lanes, stream_lane_state *route, size_t pending, uint32_t share, uint64_t now) {
+    // A blind sender sees no loss, so transfers that last get connections of their own.
+    bool fits = lanes->is_blind && route->moved + pending <= share;
+    if (fits && now - route->began_ms < max_hold_ms(lanes)) {
+        route->waits_ms = 0;
+        return TUNNEL;
+    }
+
     // On a lane, data could overtake the stream's SYN.
     bool may_move = !(route->stream->state & YAMUX_UNACKED) || route->is_known;
     yamux_lane *best = least_loaded_lane(lanes);
@@ -150,11 +195,11 @@ static connection_choice choose_under_contention(
     if (!is_long) return TUNNEL;
 
     // Waits for more lanes. Otherwise all streams would join the first lane, and fill it before the others open.
-    bool has_time = now - route->waits_ms < HOLD_MS + 8ull * lanes->round_trip_ms;
+    bool has_time = now - route->waits_ms < max_hold_ms(lanes);
     if (!has_time && !best) lanes->is_unavailable = true;   // the next streams do not wait again
     bool waits = has_time && (lanes_can_open_more(lanes) || (best && !may_move));
     if (!waits) return best && may_move ? assign_to_lane(route, best) : TUNNEL;
-    return lanes->is_blind ? allow_in_tunnel_up_to(route, TUNNEL_START) : TUNNEL;
+    return lanes->is_blind && !fits ? allow_in_tunnel_up_to(lanes, route, share) : TUNNEL;
 }
 
 // `pending`: bytes that the stream has to send. The stream must not be in a list of streams that can send.
@@ -177,13 +222,16 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
     if (!route) return TUNNEL;
 
     mark_busy(lanes, route, now);
-    if (!is_only_sender(lanes, stream, now)) return choose_under_contention(lanes, route, pending, now);
+    bool expects_small = expects_small_streams(lanes, stream, now);
+    uint32_t share = tunnel_share(lanes, expects_small);
+    if (lanes->busy_count > 1 || expects_small) return choose_under_contention(lanes, route, pending, share, now);
     route->waits_ms = 0;
 
     // Transfers often begin together, so a stream that is alone now may not be in a moment. For its first round trip,
-    // it sends only LANE_LONG bytes.
+    // it sends only its share.
     bool is_new = now - route->began_ms < lanes->round_trip_ms;
-    return lanes->is_blind && is_new && lanes_can_open_more(lanes) ? allow_in_tunnel_up_to(route, LANE_LONG) : TUNNEL;
+    if (!lanes->is_blind || !is_new || route->moved + pending <= share || !lanes_can_open_more(lanes)) return TUNNEL;
+    return allow_in_tunnel_up_to(lanes, route, share > LANE_LONG ? share : LANE_LONG);
 }
 
 bool lane_must_queue_write(yamux_stream *stream, size_t count) {
@@ -192,7 +240,8 @@ bool lane_must_queue_write(yamux_stream *stream, size_t count) {
         if (stream->burst + count <= YAMUX_FRESH || !has_long_round_trip(session)) return false;
         if (!lanes_get_or_create(session)) return false;
     }
-    record_activity(session->lanes, stream->id);
+    if (is_small_message(session->lanes, stream, count, session_now_ms(session)))
+        lanes_record_small_stream(session->lanes, stream->id);
     if (stream->queue.count > 0 || (stream->state & YAMUX_WAITING)) return true;
     return choose_connection(stream, count) != TUNNEL;
 }

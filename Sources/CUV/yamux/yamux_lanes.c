@@ -109,6 +109,11 @@ static void rebalance_lanes(cuv_hook *hook) {
     requeue_waiting_streams(lanes);
     update_busy_streams(lanes, now);
     request_lanes(lanes, now);
+
+    cuv_yamux *session = lanes->session;
+    bool can_measure = lanes->rate.current.in_tunnel > 0 && !session->pinging && !session->over && !session->silent;
+    if (lanes->needs_rate && can_measure) yamux_ping_without_timeout(session);
+    lanes->needs_rate = false;
 }
 
 static void send_on_all_lanes(cuv_hook *hook) {

@@ -9,6 +9,7 @@
 #include "cuv_lanes.h"
 #include "cw_lane_frame.h"
 #include "lane_loss.h"
+#include "lane_rate.h"
 #include "yamux_parts.h"
 
 enum {
@@ -66,7 +67,7 @@ typedef struct stream_lane_state {
     uint32_t sent;            // offset of the next byte
     uint32_t announced;       // offset that the peer expects next in the tunnel
     uint32_t unacked;         // number of its frames that lanes keep a copy of
-    uint32_t moved;           // bytes since the last pause, counted up to LANE_LONG
+    uint32_t moved;           // bytes since the last pause, saturating
     uint32_t allowance;       // maximum payload of its next frame in the tunnel; 0: no limit
     uint64_t active_ms;       // when it last sent more than a short burst
     uint64_t began_ms;        // when its last pause ended
@@ -110,16 +111,18 @@ typedef struct yamux_lanes {
     bool is_ticking;          // the timer fires within LANE_TICK_MS
     bool is_blind;            // our connection ends at a proxy or an ingress, which hides the path
     bool is_unavailable;      // no more lanes are expected
+    bool needs_rate;          // a stream has not fitted into the tunnel, so the path is measured now
     lane_loss_detector loss;
+    lane_rate rate;           // of the tunnel, while it is blind
     uint32_t round_trip_ms;   // the shortest round trip so far
     uint32_t wanted;          // the number of lanes that the node has requested with WANT
     uint64_t wanted_ms;
     uint64_t observed_ms;     // when the path was last sampled
     uint64_t lossy_ms;        // when loss was last seen, or a lane was used because of it; 0: never
     uint64_t used_ms;         // when a long stream or a lane last needed this object
-    uint32_t last_stream;     // the id of the stream that sent last
-    uint64_t last_ms;         // when that stream sent
-    uint64_t other_ms;        // when another stream sent last
+    uint32_t last_stream;     // the id of the small stream that was active last
+    uint64_t last_ms;         // when that was
+    uint64_t other_ms;        // when another small stream was active last
     uint64_t tunnel_heard_ms; // when bytes last arrived in the tunnel itself
     uint64_t lane_heard_ms;   // the last value that a lane gave to session->heard_ms
 } yamux_lanes;
@@ -179,6 +182,8 @@ void lanes_resend_in_tunnel(yamux_lanes *lanes, size_t max);
 bool lane_must_queue_write(yamux_stream *stream, size_t count);
 /// Queues a stream that has data on a lane, or holds it until a lane opens. Returns false if it should use the tunnel.
 bool lane_schedule_stream(yamux_stream *stream);
+/// Records traffic that would suffer from a queue in the tunnel.
+void lanes_record_small_stream(yamux_lanes *lanes, uint32_t id);
 /// Records that the stream has sent `count` bytes, on any connection.
 void lane_record_sent(stream_lane_state *route, size_t count);
 /// Takes the route off its lane. The caller must schedule the route's stream for sending again.

@@ -225,10 +225,14 @@ static void grant(cuv_stream *base, size_t bytes) {
     if (stream->state & (YAMUX_GONE | YAMUX_PEER_FIN)) return;
     yamux_window_consume(&stream->window, bytes);
     bool has_backlog = base->kept || (base->sink && base->sink->queued > CUV_SMALL_BUFFER);
-    yamux_window_time_reader(&stream->window, cuv_loop_now_ms(base->loop), has_backlog);
+    cuv_yamux *session = stream->session;
+    uint64_t now_ms = cuv_loop_now_ms(base->loop);
+    bool borrows = yamux_window_count_burst(&stream->window, &session->growth, bytes, now_ms) &&
+                   yamux_window_ask_loan(&stream->window, &session->growth, session->alive, now_ms);
+    yamux_window_time_reader(&stream->window, now_ms, has_backlog);
     bool is_starved = bytes == 0 && yamux_window_is_small(&stream->window);
-    if (!yamux_window_is_due(&stream->window) && !is_starved) return;
-    yamux_measure(stream->session);
+    if (!yamux_window_is_due(&stream->window) && !is_starved && !borrows) return;
+    yamux_measure(session);
     yamux_due(stream, YAMUX_GRANT_DUE);
 }
 
@@ -249,6 +253,10 @@ static void release(cuv_stream *base) {
     yamux_stream *stream = of(base);
     cuv_yamux *session = stream->session;
     cuv_link_remove(&stream->all);
+    if (session->lanes && base->bytes_written <= LANE_LONG) lanes_record_small_stream(session->lanes, stream->id);
+    session->expects_large = base->bytes_read > CW_YAMUX_INITIAL_WINDOW;
+    if (session->expects_large)
+        yamux_growth_remember(&session->growth, &stream->window, base->bytes_read, cuv_loop_now_ms(base->loop));
     // Not earlier: after a stream has left the table, its reader may still have a whole window of bytes to consume.
     yamux_window_end(&stream->window, &session->growth);
     session->alive -= 1;

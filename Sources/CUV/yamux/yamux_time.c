@@ -2,7 +2,7 @@
 // One timer for each session. It handles pings, deferred frames, half-closed streams and closed streams. The timer
 // fires at the earliest of these times or before, and is then armed again for the next one. Loop thread only.
 #include "cuv_tcp.h"
-#include "yamux_parts.h"
+#include "yamux_lanes.h"
 
 enum {
     MEASURE_NS = 1000000000,   // minimum time between two measurements
@@ -43,6 +43,7 @@ static void send_ping(cuv_yamux *session) {
     session->pinging = true;
     session->ping_id += 1;
     session->ping_sent_ns = cuv_now_ns();
+    if (session->lanes) lane_rate_record_ping(&session->lanes->rate);
     yamux_put(session, CW_YAMUX_PING, CW_YAMUX_SYN, 0, session->ping_id);
 }
 
@@ -98,6 +99,9 @@ static void measured(cuv_yamux *session) {
     // One late answer is an outage that is over. Two in a row are a slow path.
     session->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(last_ns, session->round_trip_ns) / 1000000, MAX_LAG_MS);
     yamux_growth_learn(&session->growth, session->round_trip_ns);
+
+    uint64_t queued_ns = session->round_trip_ns - cuv_smaller(session->growth.shortest_ns, session->round_trip_ns);
+    if (session->lanes) lane_rate_record_answer(&session->lanes->rate, session->ping_sent_ns, queued_ns);
 }
 
 // An answer can be late: other bytes kept the session alive meanwhile, and another ping was sent after the next idle

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: MIT
+// Implements lane_rate.h.
+#include "lane_rate.h"
+
+enum {
+    RESOLUTION_NS = 1000000,   // added to each time, so that jitter cannot make a path look very fast
+    QUEUE_NS = 5000000,        // a shorter delay may come from a busy machine
+};
+
+static uint64_t per_second(uint64_t bytes, uint64_t nanoseconds) { return bytes * 1000000 / (nanoseconds / 1000); }
+
+void lane_rate_record_sent(lane_rate *rate, size_t count, bool is_in_tunnel, uint64_t now_ns) {
+    rate->current.total += count;
+    if (!is_in_tunnel) return;
+    if (rate->current.in_tunnel == 0) rate->current.began_ns = now_ns;
+    rate->current.in_tunnel += count;
+}
+
+void lane_rate_record_ping(lane_rate *rate) {
+    rate->pinged = rate->current;
+    rate->current = (lane_sample){0};
+}
+
+void lane_rate_record_answer(lane_rate *rate, uint64_t ping_ns, uint64_t queued_ns) {
+    lane_sample sample = rate->pinged;
+    rate->pinged = (lane_sample){0};
+    if (sample.in_tunnel == 0) return;
+
+    uint64_t lower = per_second(sample.in_tunnel, ping_ns - sample.began_ns + queued_ns + RESOLUTION_NS);
+    if (rate->per_second < lower) rate->per_second = lower;
+    if (queued_ns <= QUEUE_NS) return;
+
+    uint64_t upper = per_second(sample.total, queued_ns - QUEUE_NS + RESOLUTION_NS);
+    if (rate->per_second > upper) rate->per_second = upper;
+}

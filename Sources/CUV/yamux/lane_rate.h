@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: MIT
+// Estimates the rate of a path that an ingress hides from the sender. Pure.
+//
+// A ping follows the tunnel's bytes through the same buffers, so its answer shows when they have arrived. That gives a
+// lower bound for the rate. If the ping has waited in a queue, the bytes that can have been in it give an upper bound.
+// The estimate changes only as far as these bounds require, so a small sample does not lower it.
+#ifndef LANE_RATE_H
+#define LANE_RATE_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/// The bytes between two pings.
+typedef struct lane_sample {
+    uint64_t in_tunnel;
+    uint64_t total;      ///< also on lanes
+    uint64_t began_ns;   ///< when the first one entered the tunnel
+} lane_sample;
+
+/// Initialize it with zeros.
+typedef struct lane_rate {
+    uint64_t per_second;   ///< the estimate in bytes; 0: unknown
+    lane_sample current;
+    lane_sample pinged;    ///< until the ping's answer
+} lane_rate;
+
+void lane_rate_record_sent(lane_rate *rate, size_t count, bool is_in_tunnel, uint64_t now_ns);
+void lane_rate_record_ping(lane_rate *rate);
+/// `queued_ns`: by how much the ping's round trip has exceeded the shortest one.
+void lane_rate_record_answer(lane_rate *rate, uint64_t ping_ns, uint64_t queued_ns);
+
+#endif
