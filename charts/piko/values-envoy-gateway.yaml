@@ -2,6 +2,8 @@
 # For Envoy Gateway and a release named piko. Pass it after your gateway's values. Helm replaces lists, so merge
 # extraObjects with your own. Written from Envoy Gateway's documentation: only a plain Envoy has run the
 # circuit breakers and the protocol.
+# For HTTP/2 uploads from distant clients, also set `http2.initialStreamWindowSize: 1Mi` in the ClientTrafficPolicy of
+# your Gateway. The default is 64 KiB in each round trip.
 gateway: {grpc: false}  # useClientProtocol covers it
 networkPolicy:
   clients:

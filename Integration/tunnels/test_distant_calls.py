@@ -1,0 +1,120 @@
+# SPDX-License-Identifier: MIT
+# Ordinary calls across distance: how many round trips they take, and what remembered windows cost.
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import time
+
+import pytest
+from cluster.reference.network import Network
+from harness import shipped_ingresses
+from harness.ports import free_port
+from harness.process import Process
+from peer.service import Service
+from peer.wire import Wire, address, connect
+
+pytestmark = [pytest.mark.plain("the clients are bare sockets"), pytest.mark.tokenless("the clients are bare sockets")]
+ROUND_TRIP = 0.15
+BODY = os.urandom(12_000_000)
+BALANCER = "defaults\n mode tcp\n timeout connect 5s\n timeout client 5m\n timeout server 5m\nlisten agents\n bind {}\n server node {}\n"
+
+
+@pytest.fixture
+def site(piko, tmp_path):
+    network = Network(tmp_path, 0)
+    try:
+        yield network.site("far", round_trip_ms=ROUND_TRIP * 1000, mbit=400)
+        piko.stop()
+    finally:
+        network.close()
+
+
+def api(conn, head):
+    """Responds with as many bytes as the path says, if the request's body is unchanged."""
+    body = conn.read_body(head).body
+    conn.reply(200 if BODY.startswith(body) else 400, BODY[: int(head.get("x-size") or 0)])
+
+
+@contextlib.contextmanager
+def distant_api(piko, site, has_ingress):
+    node, addr = piko.server(host="0.0.0.0"), f"{Network.HUB}:{free_port()}"
+    with site.entered():
+        service = Service(api, record=False)
+    (piko.directory / "haproxy.cfg").write_text(BALANCER.format(addr, node.upstream))
+    ingress = Process(["haproxy", "-db", "-f", piko.directory / "haproxy.cfg"], piko.directory, "haproxy")
+    url = f"http://{addr}" if has_ingress else node.upstream_url.replace("0.0.0.0", Network.HUB)
+    agent = piko.agent("http", url, "web", service.addr, "--connect.tunnels", 1, prefix=site.prefix)
+    piko.until(agent, lambda: node.listeners("web"))
+    with service:
+        try:
+            yield node
+        finally:
+            agent.kill()
+            ingress.end(signal.SIGTERM)
+
+
+def request(up, down):
+    return b"POST / HTTP/1.1\r\nHost: web.example.com\r\nx-size: %d\r\nContent-Length: %d\r\n\r\n" % (down, up) + BODY[:up]
+
+
+def fewest_round_trips(node, up, down, calls=12):
+    times = []
+    with Wire(connect(node.proxy, 30), keep=False) as client:
+        for _ in range(calls):
+            began = time.monotonic()
+            client.send(request(up, down))
+            assert client.read_until(b"\r\n\r\n").split()[1] == b"200" and client.read_exact(down) == BODY[:down]
+            times.append(time.monotonic() - began)
+    return min(times[calls // 2 :]) / ROUND_TRIP
+
+
+@pytest.mark.slow
+@pytest.mark.namespaces
+@pytest.mark.parametrize(("up", "down", "limit"), [(50_000, 0, 1.8), (200_000, 0, 1.8), (1_000_000, 0, 2.9), (0, 1_000_000, 2)])
+def test_a_warm_call_behind_an_ingress_takes_few_round_trips(piko, site, up, down, limit):
+    with distant_api(piko, site, has_ingress=True) as node:
+        assert fewest_round_trips(node, up, down) < limit
+
+
+@pytest.mark.slow
+@pytest.mark.namespaces
+def test_fifty_clients_that_stall_after_fast_transfers_borrow_at_most_8_mib(piko, site):
+    with distant_api(piko, site, has_ingress=False) as node, contextlib.ExitStack() as stack:
+        fewest_round_trips(node, 0, len(BODY), calls=4)
+        for _ in range(50):
+            client = stack.enter_context(socket.socket())
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            client.connect(address(node.proxy))
+            client.sendall(request(0, len(BODY)))
+        time.sleep(8)
+        # Each has its first window of 256 KiB, and a buffer can be twice as large as its content.
+        assert 10 << 20 < node.metric("piko_buffer_bytes") < 2 * (50 * (256 << 10) + (8 << 20))
+
+
+@pytest.mark.slow
+@pytest.mark.namespaces
+def test_the_window_of_an_http2_upload_grows(piko, site, tmp_path):
+    """With a fixed window, it takes 46 round trips."""
+    node = piko.server(host="0.0.0.0")
+    (tmp_path / "body").write_bytes(BODY)
+    with Service(api, record=False) as service:
+        piko.agent("http", node, "web", service.addr)
+        url = node.proxy_url.replace("0.0.0.0", Network.HUB)
+        words = ["curl", "-sf", "--http2-prior-knowledge", "-H", "x-piko-endpoint: web", "-T", tmp_path / "body", url]
+        seconds = subprocess.check_output([*site.prefix, *words, "-w", "%{time_total}"], timeout=60)
+    assert float(seconds) < 35 * ROUND_TRIP
+
+
+@pytest.mark.parametrize("product", ["haproxy", "nginx"])
+def test_the_example_ingresses_give_an_http2_upload_a_window_of_1_mib(piko, authority, tmp_path, product):
+    port = free_port()
+    ingress = getattr(shipped_ingresses, product)(tmp_path, port, authority.identity("DNS:localhost"), piko.server())
+    try:
+        frames = subprocess.check_output(["nghttp", "-vny", f"https://127.0.0.1:{port}/_piko/ready"], text=True, timeout=30)
+    finally:
+        ingress.end(signal.SIGTERM)
+    assert re.search(r"\[SETTINGS_INITIAL_WINDOW_SIZE\(0x04\):1048576\]", frames), frames
