@@ -392,7 +392,7 @@ static uint64_t sent_position(const cuv_stream *stream) {
     if (!stream) return 0;
     const cuv_stream *bottom = lowest_carrier(stream);
     bool may_wait = stream->queued > 0 || (bottom->claim && bottom->claim->socket_bytes > 0);
-    return stream->bytes_written - stream->queued + (may_wait ? cuv_stream_progress(stream) : 0);
+    return stream->bytes_written - stream->queued + (may_wait ? progress_of_stream(stream) : 0);
 }
 
 static bool is_stalled_briefly(const cuv_memory_claim *claim, uint64_t now_ms) {
