@@ -15,12 +15,15 @@ class FakeBalancer:
     """A TCP balancer that connects each client to the next address that accepts."""
 
     def __init__(self, *addrs, port=0):
-        self.addrs = itertools.cycle(addrs)
-        self.count = len(addrs)
+        self.replace(*addrs)
         self.listener = socket.create_server(("127.0.0.1", port or free_port()))
         self.addr = spell(*self.listener.getsockname())
         self.sockets = [self.listener]
         threading.Thread(target=self.accept, daemon=True).start()
+
+    def replace(self, *addrs):
+        self.addrs = itertools.cycle(addrs)
+        self.count = len(addrs)
 
     def accept(self):
         with contextlib.suppress(OSError):

@@ -30,11 +30,14 @@ FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.DOTALL | re.MULTILINE)
 HELM = list(ROOT.glob("docs/*/kubernetes.md"))
 # customers/test_backends.py runs the sidecars of this one.
 SIDECARS = ROOT / "docs/use-cases/connect-your-backend.md"
+# access/test_workload_jobs.py and k8s/test_workloads.py run these files of security/workloads.md.
+RECIPES = ("# .github/", "# .gitlab-ci.yml", "# workloads.yaml", "# report.yaml")
 BLOCKS = [
     pytest.param(textwrap.dedent(text), id=f"{page.stem}-{number}")
     for page in PAGES
     if page not in (*HELM, SIDECARS)
     for number, text in enumerate(text for language, text in FENCE.findall(page.read_text()) if language == "yaml")
+    if not text.startswith(RECIPES)
 ]
 
 SSO = """\

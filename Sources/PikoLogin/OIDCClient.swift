@@ -60,9 +60,7 @@ final class OIDCClient {
 
     /// Fetches the provider's discovery document. If that fails, an expired copy from the cache is used.
     func fetchMetadata(_ completion: @escaping Completion<ProviderMetadata>) {
-        var issuer = provider.configuration.issuer
-        if issuer.hasSuffix("/") { issuer.removeLast() }
-        fetch("\(issuer)/.well-known/openid-configuration") { [provider] in
+        fetch(OIDCDiscovery.metadataURL(of: provider.configuration.issuer)) { [provider] in
             let metadata = $0.flatMap { Self.parseMetadata($0, issuer: provider.configuration.issuer) }
             if case .success(let new) = metadata {
                 provider.store(new)
@@ -84,11 +82,8 @@ final class OIDCClient {
 
         let all = [metadata.authorization, metadata.token, metadata.keys] + (metadata.userinfo.map { [$0] } ?? [])
         // Requests contain the client secret, so an https issuer must name only https URLs (OpenID Connect Core 3.1.3).
-        let isSecure = ConfiguredURL(issuer)?.scheme == .https
-        for text in all {
-            guard let (url, _) = KeySetLocation(text)?.page, url.scheme == .https || !isSecure else {
-                return .failure(LoginFailure(reason: "the provider's metadata has an invalid URL: \(text)"))
-            }
+        for text in all where OIDCDiscovery.location(text, namedBy: issuer) == nil {
+            return .failure(LoginFailure(reason: "the provider's metadata has an invalid URL: \(text)"))
         }
         return .success(metadata)
     }

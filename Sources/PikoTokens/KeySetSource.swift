@@ -15,11 +15,28 @@ import PikoRuntime
 
 /// Reads one key set. Loop-confined.
 package final class KeySetSource {
+    enum Origin: Equatable {
+        case configured(KeySetLocation)
+        /// The issuer's metadata names the key set. Each read fetches both, so the issuer can move its keys.
+        case discovered(issuer: String, metadata: KeySetLocation)
+
+        /// Returns nil if the section has no key set.
+        init?(_ auth: AuthConfiguration) {
+            if let location = KeySetLocation(auth.jwks.endpoint) {
+                self = .configured(location)
+            } else if !auth.workloads.isEmpty, let url = KeySetLocation(OIDCDiscovery.metadataURL(of: auth.issuer)) {
+                self = .discovered(issuer: auth.issuer, metadata: url)
+            } else {
+                return nil
+            }
+        }
+    }
+
     /// Time between checks whether the file has changed.
     private static let lookInterval: TimeAmount = .seconds(1)
     private static let longest = 1 << 20
 
-    private let source: KeySetLocation
+    private let source: Origin
     private let timeout: TimeAmount
     private let name: String
     private let log: Log
@@ -37,7 +54,7 @@ package final class KeySetSource {
     private var isOver = false
 
     init(
-        _ source: KeySetLocation, _ configuration: JWKSConfiguration, name: String, log: Log, on loop: EventLoop,
+        _ source: Origin, _ configuration: JWKSConfiguration, name: String, log: Log, on loop: EventLoop,
         onFailure: @escaping (String) -> Void, onEnd: @escaping (SignatureKeys?) -> Void
     ) {
         self.source = source
@@ -52,7 +69,7 @@ package final class KeySetSource {
 
     func start() {
         timer = Timer(on: loop) { [unowned self] in tell(.due) }
-        if case .file(let path) = source { watch(path) }
+        if case .configured(.file(let path)) = source { watch(path) }
         tell(.started)
     }
 
@@ -83,8 +100,28 @@ package final class KeySetSource {
 
     private func read() {
         switch source {
+        case .configured(let location): fetch(location) { [unowned self] in didRead($0) }
+        case .discovered(let issuer, let metadata):
+            fetch(metadata) { [unowned self] text in
+                do throws(KeyFault) {
+                    fetch(try OIDCDiscovery.keySet(inMetadata: Array(text), of: issuer)) { [unowned self] in
+                        didRead($0)
+                    }
+                } catch {
+                    fail("expected \(error.expected)")
+                }
+            }
+        }
+    }
+
+    /// Calls `completion` with the content, or ends the read with a failure.
+    private func fetch(_ location: KeySetLocation, completion: @escaping (Data) -> Void) {
+        switch location {
         case .file(let path):
-            didRead(Self.text(of: path))
+            switch Self.text(of: path) {
+            case .success(let text): completion(text)
+            case .failure(let failure): fail(failure.reason)
+            }
         case .page(let url, let target):
             var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
             request.longest = Self.longest
@@ -93,7 +130,7 @@ package final class KeySetSource {
             } catch {
                 return fail(error.message)
             }
-            exchange = HTTPClient(request, on: loop) { [weak self] in self?.didAnswer($0) }
+            exchange = HTTPClient(request, on: loop) { [weak self] in self?.didAnswer($0, completion: completion) }
             exchange?.start()
         }
     }
@@ -107,23 +144,17 @@ package final class KeySetSource {
         }
     }
 
-    private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>) {
+    private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>, completion: (Data) -> Void) {
         exchange = nil
-        didRead(
-            answer.flatMap {
-                $0.status == 200 ? .success(Data($0.body)) : .failure(HTTPClientError(reason: "status \($0.status)"))
-            })
-    }
-
-    private func didRead(_ text: Result<Data, HTTPClientError>) {
-        switch text {
-        case .success(let text) where text == lastText: tell(.read)
-        case .success(let text): take(text)
+        switch answer {
+        case .success(let response) where response.status == 200: completion(Data(response.body))
+        case .success(let response): fail("status \(response.status)")
         case .failure(let failure): fail(failure.reason)
         }
     }
 
-    private func take(_ text: Data) {
+    private func didRead(_ text: Data) {
+        guard text != lastText else { return tell(.read) }
         do throws(KeyFault) {
             let keys = try SignatureKeys(keySet: text)
             lastText = text

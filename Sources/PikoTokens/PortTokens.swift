@@ -16,7 +16,11 @@ package final class PortTokens: Sendable {
         /// Logins of people count, too.
         fileprivate(set) var areForPeople = false
 
-        fileprivate var all: [TokenAuthority] { (own.map { [$0] } ?? []) + tenants.values }
+        fileprivate(set) var workloads = WorkloadAuthorities()
+
+        /// Those that make the port require tokens, and whose keys a node waits for.
+        fileprivate var required: [TokenAuthority] { (own.map { [$0] } ?? []) + tenants.values }
+        fileprivate var all: [TokenAuthority] { required + workloads.authorities.values }
     }
 
     /// The port's label in metrics: proxy, upstream or admin.
@@ -46,6 +50,7 @@ package final class PortTokens: Sendable {
     /// - Throws: if a configured key is invalid.
     init(
         port: String, _ auth: AuthConfiguration, tenants: [TenantConfiguration] = [], areForPeople: Bool = false,
+        workloads: [WorkloadConfiguration] = [],
         visitors: AuthenticatedPrincipalTracker = AuthenticatedPrincipalTracker(),
         counters: TokenCounters = TokenCounters(),
         log: Log
@@ -55,7 +60,7 @@ package final class PortTokens: Sendable {
         callers = port == "upstream" ? nil : SigningSecretUsageTracker()
         self.log = log
         self.counters = counters
-        install(try make(auth, tenants, areForPeople: areForPeople))
+        install(try make(auth, tenants, areForPeople: areForPeople, workloads: workloads))
     }
 
     /// Why a key set could not be read the last time that happened.
@@ -72,9 +77,14 @@ package final class PortTokens: Sendable {
 
     /// Returns the authority that verifies the tokens of a tenant, or of clients without a tenant if `tenant` is empty.
     /// If tenants are configured, every client must name one, in `x-piko-tenant-id` or in its token. Tenants of the
-    /// shared table use the port's own keys.
+    /// shared table use the port's own keys. A workload names no tenant.
     func authority(tenant: String, token: [UInt8] = []) throws(TokenFault) -> TokenAuthority {
         let current = authorities.withLock { $0 }
+        if tenant.isEmpty, let claims = current.workloads.claims(of: token),
+            let authority = try current.workloads.authority(for: claims, others: current.required)
+        {
+            return authority
+        }
         if tenant.isEmpty, current.tenants.isEmpty {
             guard let own = current.own else { throw .invalid }
             return own
@@ -110,8 +120,17 @@ package final class PortTokens: Sendable {
     /// Whether the port accepts more than one secret.
     var isRotating: Bool { authorities.withLock { $0.own?.configuration.secrets.count ?? 0 } > 1 }
 
-    /// False until every key set was read once.
-    package var haveKeys: Bool { authorities.withLock { $0.all }.allSatisfy(\.hasKeys) }
+    /// False until every key set was read once, apart from those of workloads.
+    package var haveKeys: Bool { authorities.withLock { $0.required }.allSatisfy(\.hasKeys) }
+
+    var workloads: WorkloadAuthorities { authorities.withLock { $0.workloads } }
+
+    /// The issuers of workloads whose keys could never be read.
+    package var unreadWorkloadIssuers: [(issuer: String, error: String)] {
+        workloads.authorities.compactMap { trust, authority in
+            authority.reasonForMissingKeys.map { (trust.issuer, $0) }
+        }
+    }
 
     /// The port's own key set, not that of a tenant; nil if it has none.
     package var ownKeySet: (url: String, isRead: Bool)? {
@@ -151,15 +170,30 @@ package final class PortTokens: Sendable {
     /// Creates the authorities of a configuration, for `adopt`. An authority with an unchanged configuration is reused,
     /// including the keys that it has read. Main thread only.
     /// - Parameter areForPeople: whether logins count, too.
-    func make(_ auth: AuthConfiguration, _ tenants: [TenantConfiguration] = [], areForPeople: Bool = false)
-        throws(ConfigurationError) -> Authorities
-    {
+    func make(
+        _ auth: AuthConfiguration, _ tenants: [TenantConfiguration] = [], areForPeople: Bool = false,
+        workloads: [WorkloadConfiguration] = []
+    ) throws(ConfigurationError) -> Authorities {
         let old = authorities.withLock { $0 }
         var new = Authorities(areForPeople: areForPeople)
         if auth.isEnabled { new.own = try authority(auth, "\(port).auth", insteadOf: old.own) }
         for (index, tenant) in tenants.enumerated() {
             new.tenants[tenant.id] = try authority(
                 tenant.auth, "\(port).tenants[\(index)].auth", insteadOf: old.tenants[tenant.id])
+        }
+
+        new.workloads = WorkloadAuthorities(workloads, replacing: old.workloads)
+        for (trust, entries) in Dictionary(grouping: workloads, by: \.trust)
+        where entries.contains(where: { !(port == "proxy" ? $0.reach : $0.serve).isEmpty }) {
+            var section = AuthConfiguration()
+            section.workloads = entries
+            section.issuer = trust.issuer
+            section.audience = trust.audience
+            section.jwks.endpoint = entries[0].keySetURL
+            section.leeway = auth.leeway
+            section.disableDisconnectOnExpiry = auth.disableDisconnectOnExpiry
+            new.workloads.authorities[trust] = try authority(
+                section, entries[0].principal, insteadOf: old.workloads.authorities[trust])
         }
         return new
     }
@@ -172,6 +206,7 @@ package final class PortTokens: Sendable {
         return try TokenAuthority(
             auth, name: name, insteadOf: old, log: log, onKeys: { changes.advance() },
             onFailure: { [lastFailure] reason in
+                guard auth.workloads.isEmpty else { return failures.increment("workloads") }
                 lastFailure.text.withLock { $0 = reason }
                 failures.increment(port)
             })
@@ -184,7 +219,7 @@ package final class PortTokens: Sendable {
             defer { state = new }
             return state
         }
-        asks.store(!new.all.isEmpty || new.areForPeople, ordering: .sequentiallyConsistent)
+        asks.store(!new.required.isEmpty || new.areForPeople, ordering: .sequentiallyConsistent)
         changes.advance()
         return old
     }
@@ -220,8 +255,9 @@ package final class NodeTokens: Sendable {
             _ port: String, _ auth: AuthConfiguration, _ tenants: [TenantConfiguration] = [], areForPeople: Bool = false
         ) throws(ConfigurationError) -> PortTokens {
             try PortTokens(
-                port: port, auth, tenants: tenants, areForPeople: areForPeople, visitors: visitors,
-                counters: counters, log: log)
+                port: port, auth, tenants: tenants, areForPeople: areForPeople,
+                workloads: port == "admin" ? [] : configuration.workloads, visitors: visitors, counters: counters,
+                log: log)
         }
         proxy = try tokens("proxy", configuration.proxy.auth)
         upstream = try tokens("upstream", configuration.upstream.auth, configuration.upstream.tenants)
@@ -235,8 +271,9 @@ package final class NodeTokens: Sendable {
     /// changes. Main thread only.
     /// - Parameter loop: the control loop.
     package func replace(_ configuration: ServerConfiguration, on loop: EventLoop) throws(ConfigurationError) {
-        let forProxy = try proxy.make(configuration.proxy.auth)
-        let forUpstream = try upstream.make(configuration.upstream.auth, configuration.upstream.tenants)
+        let forProxy = try proxy.make(configuration.proxy.auth, workloads: configuration.workloads)
+        let forUpstream = try upstream.make(
+            configuration.upstream.auth, configuration.upstream.tenants, workloads: configuration.workloads)
         let forAdmin = try admin.make(
             configuration.admin.auth, areForPeople: !configuration.admin.allow.isEmpty)
         loop.post { [self] in

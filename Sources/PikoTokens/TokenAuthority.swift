@@ -33,6 +33,8 @@ final class TokenAuthority: Sendable {
         var jobs: VerificationQueue<Waiting>
         /// Whether the queue is currently verifying tokens.
         var isJudging = false
+        /// Why the key set could not be read the last time that happened.
+        var failure: String?
 
         var faultOfUnknownKey: TokenFault { verifier.keys == nil ? .keysUnavailable : .unknownKey }
 
@@ -79,14 +81,14 @@ final class TokenAuthority: Sendable {
         self.log = log
         self.onKeys = onKeys
         self.onFailure = onFailure
-        let keys =
-            configuration.jwks.endpoint.isEmpty
-            ? try SignatureKeys(configuration, name: name) : old?.keys(of: configuration.jwks.endpoint)
+        let origin = KeySetSource.Origin(configuration)
+        let keys = origin == nil ? try SignatureKeys(configuration, name: name) : old?.keys(from: origin)
         let jobs = VerificationQueue<Waiting>(maxInLine: maxInLine, maxWaiting: Self.most)
         var verifier = TokenVerifier(rules: TokenRules(configuration), keys: keys)
         if !configuration.jwks.endpoint.isEmpty, !configuration.secrets.isEmpty {
             verifier.ownKeys = try SignatureKeys(configuration, name: name)
         }
+        if !configuration.workloads.isEmpty { verifier.workloads = WorkloadList(configuration.workloads) }
         state = Mutex(State(verifier: verifier, jobs: jobs))
     }
 
@@ -96,12 +98,15 @@ final class TokenAuthority: Sendable {
     }
 
     /// The keys read from this key set; nil if nothing was read yet or if it is another set.
-    private func keys(of endpoint: String) -> SignatureKeys? {
-        configuration.jwks.endpoint == endpoint ? state.withLock { $0.verifier.keys } : nil
+    private func keys(from origin: KeySetSource.Origin?) -> SignatureKeys? {
+        KeySetSource.Origin(configuration) == origin ? state.withLock { $0.verifier.keys } : nil
     }
 
     /// False until the key set was read once.
     var hasKeys: Bool { state.withLock { $0.verifier.keys != nil } }
+
+    /// Why there are no keys; nil if there are, or if the first read has not ended.
+    var reasonForMissingKeys: String? { state.withLock { $0.verifier.keys == nil ? $0.failure : nil } }
 
     /// Verifies a token. `answer` runs once, on any thread, unless the job is withdrawn before. It runs inside
     /// this call if too many tokens are already waiting.
@@ -195,12 +200,13 @@ final class TokenAuthority: Sendable {
 
     /// Starts reading the key set, if one is configured and not being read already. Control loop only.
     func start(on loop: EventLoop) {
-        guard let location = KeySetLocation(configuration.jwks.endpoint), state.withLock({ $0.source == nil }) else {
-            return
-        }
+        guard let origin = KeySetSource.Origin(configuration), state.withLock({ $0.source == nil }) else { return }
         let bound = LoopBound<KeySetSource>(on: loop)
-        let source = KeySetSource(location, configuration.jwks, name: name, log: log, on: loop, onFailure: onFailure) {
-            [weak self] in self?.take($0)
+        let source = KeySetSource(origin, configuration.jwks, name: name, log: log, on: loop) { [weak self] reason in
+            self?.state.withLock { $0.failure = reason }
+            self?.onFailure(reason)
+        } onEnd: { [weak self] in
+            self?.take($0)
         }
         bound.value = source
         state.withLock { $0.source = bound }

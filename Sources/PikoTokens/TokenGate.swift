@@ -165,13 +165,25 @@ package final class TokenGate {
     }
 
     /// Whose token a request has that was refused for this reason; nil if the signature is not known to be valid.
-    package func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> String? {
+    package func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> TokenIdentifiers? {
         switch fault {
-        case .expired: return formerGrant(head)?.bearer.name
+        case .expired: return formerGrant(head)?.bearer
         case .revoked, .removedTenant, .notPermitted:
-            return head.sentToken.flatMap { cache.find($0.token, tenant: $0.tenant) }?.bearer.name
+            return head.sentToken.flatMap { cache.find($0.token, tenant: $0.tenant) }?.bearer
         default: return nil
         }
+    }
+
+    /// Whether a request's token names the issuer of a workload. It may be forged.
+    package func namesWorkloadIssuer(_ head: RequestHead) -> Bool {
+        head.sentToken.flatMap { tokens.workloads.claims(of: $0.token) } != nil
+    }
+
+    /// Advice for a request whose token was refused; nil unless the token names the issuer of a workload.
+    package func workloadHint(for head: RequestHead, refusedFor fault: TokenFault?) -> String? {
+        guard let fault, let token = head.sentToken?.token else { return nil }
+        let workloads = tokens.workloads
+        return workloads.claims(of: token).flatMap { workloads.hint(for: $0, refusedFor: fault) }
     }
 
     /// Cancels a verification; its `answer` does not run.

@@ -24,10 +24,14 @@ package struct TokenVerifier: Sendable {
     var ownKeys: SignatureKeys?
     /// Set only for the agents' port. The secrets are those of `keys`, so that both change at the same moment.
     package var vouchers: (source: any TokenVoucherSource, secrets: [String])?
+    /// Set if the keys are those of the issuer of these workloads.
+    var workloads: WorkloadList?
 
     /// - Parameter now: nil for the time when the token was valid.
     package func judge(_ token: [UInt8], now: WallTime?) -> Verdict {
         guard let text = JOSEText(token) else { return .refused(.invalid) }
+        if let workloads { return judge(token, text: text, among: workloads, now: now) }
+
         let own = ownKeys?.check(text) ?? .bad
         let finding = own == .bad ? keys?.check(text) ?? .unknownKey : own
 
@@ -42,6 +46,32 @@ package struct TokenVerifier: Sendable {
         guard let claims = text.claims.map(TokenClaims.init) else { return .refused(.invalid) }
         // A token for others is refused whatever its key is, so it does not wait for newer keys.
         return rules.fits(claims) ? .unknownKey : .refused(.otherAudience)
+    }
+
+    private func judge(_ token: [UInt8], text: JOSEText, among workloads: WorkloadList, now: WallTime?) -> Verdict {
+        guard let sent = WorkloadClaims(text), let expiry = sent.exp else { return .refused(.invalid) }
+        switch keys?.check(text) ?? .unknownKey {
+        case .bad: return .refused(.badSignature)
+        case .unknownKey: return .unknownKey
+        case .good: break
+        }
+        guard let identity = sent.identities.first(where: { workloads[$0] != nil }) else {
+            return .refused(.unlistedSubject)
+        }
+
+        var claims = TokenClaims()
+        claims.token = token
+        claims.issuer = identity.issuer
+        claims.audience = [identity.audience]
+        claims.expiry = WallTime(unixSeconds: expiry)
+        claims.notBefore = sent.nbf.map { WallTime(unixSeconds: $0) }
+        // With an empty list, the grant itself permits no endpoint, and not the admin port.
+        claims.endpoints = []
+        claims.bearer.tokenID = TokenID.compute(text)
+        claims.bearer.issuedAt = sent.iat.map { WallTime(unixSeconds: $0) }
+        claims.bearer.subject = workloads[identity]?.principal
+        claims.bearer.workload = identity
+        return judge(claims, isOfOwnKeys: false, now: now)
     }
 
     /// Returns nil if no secret vouches for the token.

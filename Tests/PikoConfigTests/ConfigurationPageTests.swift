@@ -46,6 +46,9 @@ struct ConfigurationPageTests {
                 instead of clients. It has no `preflight` key, and its `allow` key accepts only SSO users
                 """, rows(AccessRule.keys, .init(), "↻")),
             section(
+                "Workloads", "Each entry in `workloads` takes these keys",
+                rows(WorkloadConfiguration.keys, .init(), "↻")),
+            section(
                 "Public ports", "Each entry in a server's `ports` takes these keys", rows(PublicPort.keys, .init(), "↻")
             ),
             section(

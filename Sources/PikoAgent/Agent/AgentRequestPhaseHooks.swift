@@ -51,7 +51,7 @@ final class AgentRequestPhaseHooks: RequestPhases {
     func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection) {}
     func recordServiceFailure(of client: ClientConnection) {}
 
-    func recordDenial(of client: ClientConnection, error: StaticString) {
+    func recordDenial(of client: ClientConnection, error: StaticString, fault: TokenFault?) {
         audit?.recordRefusal(of: client, error: error)
     }
 

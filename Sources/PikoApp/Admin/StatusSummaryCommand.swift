@@ -129,7 +129,9 @@ extension YAMLNode {
     /// The row of an agent without its node and its token, so that it fits into a terminal.
     fileprivate var withoutDetailColumns: YAMLNode {
         guard case .mapping(let pairs) = content else { return self }
-        let others = ["node_id", "name", "key", "last_seen", "signed_by", "state_since", "state_reason"]
+        let others = [
+            "node_id", "name", "key", "last_seen", "signed_by", "state_since", "state_reason", "workload_subject",
+        ]
         return YAMLNode(content: .mapping(pairs.filter { !others.contains($0.key.text ?? "") }))
     }
 }

@@ -54,6 +54,8 @@ extension DialFailure {
             return "the node received the Host header \(host), but piko sent \(url.authority)"
         }
 
+        if let advice = refusal?.tokenHint { return advice }
+
         let fault: TokenFault? = refusal?.reason.tokenFault
         let cause: EngineError.Cause? = transportError?.cause
         let mayBeOtherServer: Bool = fault == .invalid || cause == .authority || cause == .notTLS

@@ -21,6 +21,7 @@ extension ServerConfiguration {
         try checkAccess()
         try checkServe()
         try checkOperators()
+        try checkWorkloads()
         if lacksAgentSecret, !cluster.join.isEmpty {
             throw ConfigurationError(
                 "upstream.auth: expected a key, the same on all nodes of the cluster; or set secret_file")

@@ -9,6 +9,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
         case portPair, hostFromFile
         case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
         case overlappingTenants, openUpstreamPort, rawSecret, unusedFile
+        case sharedIssuer, missingAudience, reassignableSubject, plainKeySet
 
         /// The message of the log line.
         public var title: StaticString {
@@ -31,6 +32,10 @@ public struct ConfigurationWarning: Equatable, Sendable {
             case .plainLogin: "login without TLS"
             case .closedPort: "port that nobody can use"
             case .hostWithoutTLS: "name without HTTPS"
+            case .sharedIssuer: "shared issuer"
+            case .missingAudience: "JWKS without audience"
+            case .reassignableSubject: "subject without ids"
+            case .plainKeySet: "JWKS without TLS"
             }
         }
 
@@ -58,9 +63,7 @@ extension ServerConfiguration {
     /// Warnings about weak HMAC secrets. Read them before the keys of `secret_file` are added, because those keys shift
     /// the list indices that the warnings show.
     public var secretWarnings: [ConfigurationWarning] {
-        var sections = [("proxy", proxy.auth), ("upstream", upstream.auth), ("admin", admin.auth)]
-        sections += upstream.tenants.enumerated().map { ("upstream.tenants[\($0)]", $1.auth) }
-        return sections.flatMap { section, auth in
+        authSections.flatMap { section, auth in
             let listed = auth.hmacSecretKeys.enumerated().map { ("hmac_secret_keys[\($0)]", $1) }
             return (listed + [("hmac_secret_key", auth.hmacSecretKey)]).compactMap { key, secret in
                 Self.weakSecretWarning(
@@ -88,7 +91,7 @@ extension ServerConfiguration {
             return objection.map { ConfigurationWarning(.closedPort, "ports[\(index)]: \($0)") }
         }
 
-        return warnings + agentWarnings + accessWarnings + closed + domainWarnings + hostWarnings
+        return warnings + agentWarnings + issuerWarnings + accessWarnings + closed + domainWarnings + hostWarnings
     }
 
     /// Whether agents need no token, although the server is meant for the public or protects its endpoints. The bind

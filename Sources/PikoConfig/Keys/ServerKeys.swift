@@ -17,8 +17,8 @@ extension ServerConfiguration {
             + [SharedKeys.streamWindow(\Self.streamWindow)]
             + AcmeConfiguration.keys.under("acme", \.acme)
             + LoginConfiguration.keys.under("login", \.login)
-            + [domainKey, addressKey, secretFileKey, hostsKey, accessKey, serveKey, portsKey, stateDirKey]
-            + [SharedKeys.gracePeriod(\.gracePeriod)]
+            + [domainKey, addressKey, secretFileKey, hostsKey, accessKey, serveKey, workloadsKey, portsKey]
+            + [stateDirKey, SharedKeys.gracePeriod(\.gracePeriod)]
     }
 
     private static var domainKey: ConfigurationKey<Self> {
@@ -91,6 +91,13 @@ extension ServerConfiguration {
             Rules that allow SSO users to run agents for given endpoints. Each has the keys 'endpoints', 'allow' and \
             'networks'. Default: none.
             """
+        ).live()
+    }
+
+    private static var workloadsKey: ConfigurationKey<Self> {
+        ConfigurationKey(
+            "workloads", \ServerConfiguration.workloads, of: WorkloadConfiguration.keys, empty: WorkloadConfiguration(),
+            "CI jobs and pods that authenticate with the OpenID Connect (OIDC) tokens of their platforms."
         ).live()
     }
 

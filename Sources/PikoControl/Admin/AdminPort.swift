@@ -153,7 +153,7 @@ final class AdminPort {
     private func refuse(_ request: AdminRequest, _ refusal: AdminRefusal, _ client: HTTPServerConnection) {
         gate.tokens.count(refusal.fault)
         if request.isPrivileged {
-            let name = refusal.name ?? gate.owner(of: client.head, refusedFor: refusal.fault)
+            let name = refusal.name ?? gate.owner(of: client.head, refusedFor: refusal.fault)?.name
             node.audit.recordRefusal(
                 of: request.path.joined(separator: " "), reason: refusal.text, name: name, from: address(of: client))
         }

@@ -20,6 +20,8 @@ struct AccessChecker: Sendable {
 
     /// Returns why the principal may not use an endpoint whose rule the caller has already looked up.
     func denial(for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?) -> DenialReason? {
-        Permissions.denialReason(for: principal, using: endpoint, by: rule, revocations: revocations, now: WallTime.now)
+        Permissions.denialReason(
+            for: principal, using: endpoint, by: rule, workloads: permissions.workloads, revocations: revocations,
+            now: WallTime.now)
     }
 }

@@ -51,6 +51,13 @@ struct RepeatedEventThrottle {
     }
 }
 
+extension LogLine {
+    /// Adds the subject of a workload's token, which belongs beside its principal.
+    mutating func add(subjectOf workload: WorkloadIdentity?) {
+        if let workload { add("workload_subject", workload.subject) }
+    }
+}
+
 /// Writes the audit log: accesses, refusals and device events, with limits on repeated lines.
 package final class AuditLog: Sendable {
     private static let maxAnonymousLinesPerMinute = 10
@@ -96,12 +103,16 @@ package final class AuditLog: Sendable {
     }
 
     /// Logs that a named client has accessed an endpoint.
-    func recordAccess(_ message: StaticString, name: String, at endpoint: String, from address: String) {
+    func recordAccess(
+        _ message: StaticString, name: String, workload: WorkloadIdentity? = nil, at endpoint: String,
+        from address: String
+    ) {
         guard log.isEnabled(.info) else { return }
-        let event = "\(message)\n\(name)\n\(endpoint)\n\(address)"
+        let event = "\(message)\n\(name)\n\(endpoint)\n\(address)\n\(workload?.subject ?? "")"
         guard let count = countOccurrence(of: event, at: endpoint, in: accesses) else { return }
         log.info(message) {
             $0.add("name", name)
+            $0.add(subjectOf: workload)
             $0.add("endpoint_id", endpoint)
             $0.add("peer", address)
             if count > 1 { $0.add("times", count) }
@@ -124,7 +135,8 @@ package final class AuditLog: Sendable {
     ///   - what: what was tried.
     ///   - name: the client's name, if piko has issued or verified it.
     func recordRefusal(
-        of what: String, reason: String, name: String? = nil, from address: String, level: LogLevel = .warn
+        of what: String, reason: String, name: String? = nil, workload: WorkloadIdentity? = nil, hint: String? = nil,
+        from address: String, level: LogLevel = .warn
     ) {
         guard log.isEnabled(level) else { return }
         let count =
@@ -135,7 +147,9 @@ package final class AuditLog: Sendable {
         log.write(level, .refused) {
             $0.add("tried", what)
             if let name { $0.add("name", name) }
+            $0.add(subjectOf: workload)
             $0.add("error", reason)
+            if let hint { $0.add("hint", hint) }
             $0.add("peer", address)
             guard count > 1 else { return }
             if name == nil { $0.add("omitted", count - 1) } else { $0.add("times", count) }

@@ -56,7 +56,7 @@ final class AccessPolicy: Policy {
         let resolution = request.resolution
         var visit = AccessAttempt(request.head, resolution: resolution, from: request.client.verified)
         visit.isAtOpenPort = visit.isTCP && request.isAtOpenPort
-        let decision = AccessEvaluator(visit, by: resolution.rule, revocations: check.revocations, now: WallTime.now)
+        let decision = makeEvaluator(for: visit, by: resolution.rule)
         let (answer, person) = verdictWithoutToken(decision, for: request)
 
         if resolution.isOpenPath {
@@ -68,6 +68,11 @@ final class AccessPolicy: Policy {
         return decideByToken(request, attempt: visit, decision: decision, deniedUser: person) {
             makeRefusalDecision(request, attempt: visit, reason: $0)
         }
+    }
+
+    private func makeEvaluator(for visit: AccessAttempt, by rule: AccessRules.Rule?) -> AccessEvaluator<Revocations> {
+        AccessEvaluator(
+            visit, by: rule, workloads: check.permissions.workloads, revocations: check.revocations, now: WallTime.now)
     }
 
     /// Decides by the client's IP address and SSO login. The verdict is nil if the token must be checked.
@@ -107,7 +112,7 @@ final class AccessPolicy: Policy {
         }
 
         let rule = request.resolution.ruleForAnyService
-        let decision = AccessEvaluator(visit, by: rule, revocations: check.revocations, now: WallTime.now)
+        let decision = makeEvaluator(for: visit, by: rule)
         if let answer = verdictWithoutToken(decision, for: request).answer {
             if case .refuse = answer { return passToHTTPServices() }
             return apply(answer, attempt: visit, to: request)

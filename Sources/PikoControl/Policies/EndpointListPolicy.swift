@@ -77,7 +77,7 @@ struct EndpointListPolicy: Policy {
         let list = EndpointList(
             for: grant, from: request.client.verified, online: offers.online, offline: offers.offline,
             rules: check.permissions.access, revocations: check.revocations, now: WallTime.now,
-            exposure: check.permissions.exposure)
+            exposure: check.permissions.exposure, workloads: check.permissions.workloads)
 
         var response = LocalResponse(status: 200)
         response.json =

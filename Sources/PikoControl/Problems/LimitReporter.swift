@@ -87,6 +87,11 @@ struct KeySetFailureReporter {
 
     mutating func reportNewFailures(_ node: ServerNode) {
         for port in node.tokens.all {
+            for (issuer, error) in port.unreadWorkloadIssuers {
+                node.reports.add(
+                    .missingWorkloadKeys, subject: issuer, detail: String(error.prefix(200)), for: .seconds(5))
+            }
+
             let count = node.tokens.counters.failures[port.port]
             guard count > failures.updateValue(count, forKey: port.port) ?? 0 else { continue }
             let error = String(port.keySetError.prefix(200))

@@ -155,7 +155,7 @@ final class OutcomeRecorder {
         }
         if caller == nil {
             let owner = error.tokenFault == .notPermitted ? gate.owner(of: head, refusedFor: .notPermitted) : nil
-            let name = owner ?? client.user
+            let name = owner?.name ?? client.user
             caller = name.isEmpty ? nil : AuthenticatedCaller(name: name, names: [name])
         }
 

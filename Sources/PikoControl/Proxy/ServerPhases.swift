@@ -26,6 +26,7 @@ final class ServerPhases: RequestPhases {
 
     private struct Visit: Equatable {
         let user: String
+        let workload: WorkloadIdentity?
         let endpoint: String
         let address: NumericAddress?
         /// So that a lone client still gets the audit log's hourly line.
@@ -168,6 +169,7 @@ final class ServerPhases: RequestPhases {
             handshake.exposure = exposure(to: client)
             response.lines += handshake.lines
         }
+        response.advice = workloadHint(for: client, refusedFor: response.tokenFault ?? error.tokenFault)
         guard client.request.hasHead, !client.isTCP || error.kind == .unknownHost else { return }
 
         // By default, nginx and Apache replace the host.
@@ -184,6 +186,11 @@ final class ServerPhases: RequestPhases {
         if ["/piko/v1/", "/_piko/v1/"].contains(where: { rest.firstRange(of: Array($0.utf8)) != nil }) {
             response.lines += Refusal.pathLine(of: head)
         }
+    }
+
+    private func workloadHint(for client: ClientConnection, refusedFor fault: TokenFault?) -> String? {
+        guard fault != nil, client.request.hasHead else { return nil }
+        return server?.proxyGate.workloadHint(for: client.proxy.head(of: client), refusedFor: fault)
     }
 
     private func servesTCP(_ endpoint: String) -> Bool {
@@ -233,11 +240,14 @@ final class ServerPhases: RequestPhases {
         // A token without a subject has an id.
         let user = client.user.isEmpty ? client.checked?.grant?.bearer.name ?? "" : client.user
         guard !user.isEmpty else { return }
-        let visit = Visit(user: user, endpoint: client.endpoint, address: client.request.client.host)
+        let visit = Visit(
+            user: user, workload: client.checked?.grant?.bearer.workload, endpoint: client.endpoint,
+            address: client.request.client.host)
         guard visit != lastVisit else { return }
         lastVisit = visit
         node?.audit.recordAccess(
-            "uses", name: visit.user, at: visit.endpoint, from: visit.address.map { "\($0)" } ?? "")
+            "uses", name: visit.user, workload: visit.workload, at: visit.endpoint,
+            from: visit.address.map { "\($0)" } ?? "")
     }
 
     func recordServiceFailure(of client: ClientConnection) {
@@ -252,6 +262,13 @@ final class ServerPhases: RequestPhases {
     func record(_ outcome: ClientOutcome, of client: ClientConnection) {
         // A forward repeats its attempt to resume a session, and its client does not notice.
         guard let outcomes, client.request.tcp?.holder == nil else { return }
+        // A stranger can cause this 503 while a workload's issuer is down, so it is no failure of the endpoint.
+        if case .rejected(let error, 503, _) = outcome, error.tokenFault != nil,
+            server?.proxyGate.namesWorkloadIssuer(client.proxy.head(of: client)) == true
+        {
+            return
+        }
+
         switch outcome {
         case .answered(let status), .rejected(_, let status, _):
             if status >= 500 { server?.countTenantError(of: client) }
@@ -264,7 +281,7 @@ final class ServerPhases: RequestPhases {
         outcomes.recordRejection(error, status: status, text: text, of: client, gate: server.proxyGate)
     }
 
-    func recordDenial(of client: ClientConnection, error: StaticString) {
+    func recordDenial(of client: ClientConnection, error: StaticString, fault: TokenFault?) {
         if let tcp = client.request.tcp, let holder = tcp.holder, let ticket = tcp.ticket, ticket.isFarewell {
             node?.withInterruptedSessions { $0.relayClientReset(SessionReset(ticket: ticket, holder: holder)) }
         }
@@ -274,8 +291,9 @@ final class ServerPhases: RequestPhases {
         let owner = server.proxyGate.owner(of: client.proxy.head(of: client), refusedFor: refusal.tokenFault)
         // Every first visit begins without a login.
         server.node.audit.recordRefusal(
-            of: client.endpoint, reason: reason, name: user.isEmpty ? owner : user,
-            from: client.request.client.text, level: refusal == .loginRequired ? .info : .warn)
+            of: client.endpoint, reason: reason, name: user.isEmpty ? owner?.name : user, workload: owner?.workload,
+            hint: workloadHint(for: client, refusedFor: fault), from: client.request.client.text,
+            level: refusal == .loginRequired ? .info : .warn)
     }
 
     func agent(behind tunnel: TunnelID) -> (any UpstreamAgent)? { server?.tunnels[tunnel.session] }

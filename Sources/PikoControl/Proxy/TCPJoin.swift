@@ -132,6 +132,7 @@ extension ServerPhases {
         if let name = principal.grant?.bearer.name {
             server.node.audit.log.info("connected") {
                 $0.add("name", name)
+                $0.add(subjectOf: principal.grant?.bearer.workload)
                 $0.add("endpoint_id", request.resolution.site.endpoint)
                 $0.add("peer", request.client.host.map { "\($0)" } ?? "")
                 $0.add("request_id", request.id)

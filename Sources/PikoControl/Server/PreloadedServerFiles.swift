@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Checks the files that a server's configuration names. Main thread, because reading files may block.
 
+import PikoConfig
 import PikoCore
 import PikoEngine
 import PikoRuntime
@@ -43,21 +44,14 @@ extension NamedFiles {
     public static func checkKeySets(_ configuration: ServerConfiguration, replacing current: ServerConfiguration? = nil)
         throws(ConfigurationError)
     {
-        try checkKeySet(of: configuration.proxy.auth, section: "proxy.auth", replacing: current?.proxy.auth)
-        try checkKeySet(of: configuration.upstream.auth, section: "upstream.auth", replacing: current?.upstream.auth)
-        try checkKeySet(of: configuration.admin.auth, section: "admin.auth", replacing: current?.admin.auth)
-        for (index, tenant) in configuration.upstream.tenants.enumerated() {
-            let old = current?.upstream.tenants.first { $0.id == tenant.id }
-            try checkKeySet(of: tenant.auth, section: "upstream.tenants[\(index)].auth", replacing: old?.auth)
+        let known: Set<String> = Set(current?.keySetURLs.map(\.url) ?? [])
+        for (section, url) in configuration.keySetURLs where !known.contains(url) {
+            try checkKeySet(at: url, section: section)
         }
     }
 
-    private static func checkKeySet(of auth: AuthConfiguration, section: String, replacing old: AuthConfiguration?)
-        throws(ConfigurationError)
-    {
-        guard auth.jwks.endpoint != old?.jwks.endpoint, case .file(let path) = KeySetLocation(auth.jwks.endpoint) else {
-            return
-        }
+    private static func checkKeySet(at url: String, section: String) throws(ConfigurationError) {
+        guard case .file(let path) = KeySetLocation(url) else { return }
         let name = "\(section).jwks.endpoint"
         let text = try KeySetSource.text(of: path).mapError {
             ConfigurationError("\(name): expected a readable file, got \"\(ShownText.value(path))\"; \($0.reason)")
@@ -67,5 +61,12 @@ extension NamedFiles {
         } catch {
             throw ConfigurationError("\(name): expected \(error.expected) in \"\(path)\"")
         }
+    }
+}
+
+extension ServerConfiguration {
+    fileprivate var keySetURLs: [(section: String, url: String)] {
+        authSections.map { ("\($0.section).auth", $0.auth.jwks.endpoint) }
+            + workloads.enumerated().map { ("workloads[\($0)]", $1.keySetURL) }
     }
 }

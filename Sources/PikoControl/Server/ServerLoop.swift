@@ -417,7 +417,9 @@ final class ServerLoop: EndingLoop {
         node.problems.record(.connected, of: tunnel.agent, at: tunnel.endpoint)
         if let bearer = tunnel.agent.bearer {
             recordAgentConnectionChange(of: tunnel, isOpen: true)
-            node.audit.recordAccess("serves", name: bearer.name, at: tunnel.endpoint, from: tunnel.agent.client.text)
+            node.audit.recordAccess(
+                "serves", name: bearer.name, workload: bearer.workload, at: tunnel.endpoint,
+                from: tunnel.agent.client.text)
         }
         if let listener = tunnel.resumes { node.storedAgents.clearPermanentlyGoneMark(listener) }
         node.recordTLSPassthrough(tunnel.service.speaks, of: tunnel.endpoint)

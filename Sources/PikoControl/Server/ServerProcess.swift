@@ -136,7 +136,7 @@ public final class ServerProcess {
             try store.lend(configuration.hosts, on: node.tls.certificates)
             node.tls.warnOfUncoveredHosts(configuration, log: log)
         }
-        let keys = ["proxy.auth", "upstream.auth", "upstream.tenants", "admin.auth", "admin.allow"]
+        let keys = ["proxy.auth", "upstream.auth", "upstream.tenants", "admin.auth", "admin.allow", "workloads"]
         // The plan does not cover `agents.secret`.
         if keys.contains(where: plan.changes) || configuration.upstream.auth != node.configuration.upstream.auth {
             try node.tokens.replace(configuration, on: control.loop)

@@ -35,6 +35,7 @@ struct SessionStatusRow: Sendable {
     var node: String?
     private var id: String?
     private var subject: String?
+    private var workloadSubject: String?
     private var client: NumericAddress?
     private var target: String?
     private(set) var tenant: String?
@@ -60,6 +61,7 @@ struct SessionStatusRow: Sendable {
         self.node = node
         id = open.origin.label.id
         subject = open.client.grant?.bearer.name
+        workloadSubject = open.client.grant?.bearer.workload?.subject
         client = open.origin.host
         target = open.origin.label.target?.description
         tenant = tunnel.agent.tenant.isEmpty ? nil : tunnel.agent.tenant
@@ -94,6 +96,7 @@ struct SessionStatusRow: Sendable {
         node = json["node_id"]?.string
         id = json["request_id"]?.string
         subject = json["subject"]?.string
+        workloadSubject = json["workload_subject"]?.string
         client = json["client"]?.string.flatMap { NumericAddress($0) }
         target = json["target"]?.string
         tenant = json["tenant_id"]?.string
@@ -117,7 +120,7 @@ struct SessionStatusRow: Sendable {
 
     /// The address comes last, because formatting it is expensive.
     func matchesSearch(of list: ListQuery) -> Bool {
-        list.searchTermMatches([subject, endpoint, target, tenant, agent, node, id])
+        list.searchTermMatches([subject, workloadSubject, endpoint, target, tenant, agent, node, id])
             || list.searchTermMatches([client?.description])
     }
 
@@ -146,6 +149,6 @@ struct SessionStatusRow: Sendable {
             ("endpoint_id", .text(endpoint)), ("target", text(target)), ("tenant_id", text(tenant)),
             ("agent", text(agent)), ("agent_id", text(agentID)), ("node_id", text(node)), ("since", since ?? .null),
             ("received", number(received)), ("sent", number(sent)),
-        ]
+        ] + (workloadSubject.map { [("workload_subject", JSONValue.text($0))] } ?? [])
     }
 }

@@ -96,6 +96,7 @@ package struct AgentHandshake: Sendable {
         if !version.isEmpty { line.add("version", version) }
         if let bearer {
             line.add("name", bearer.name)
+            line.add(subjectOf: bearer.workload)
             if !bearer.firstKey.isEmpty, bearer.firstKey != bearer.name { line.add("key", bearer.firstKey) }
         }
     }

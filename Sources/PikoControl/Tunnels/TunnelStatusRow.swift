@@ -56,6 +56,8 @@ struct TunnelStatusRow: Decodable, Sendable {
     var isPublic = false
     /// nil unless the agent is a standby. It is not stored.
     var standby: Bool?
+    /// The subject in the token of a workload. It is not stored.
+    private var workloadSubject: String?
 
     /// The value of `signedBy` for tokens that a public key or a key set has verified, and for logins.
     static let otherSigner = "other"
@@ -72,6 +74,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         case tenant = "tenant_id"
         case packets, standby
         case signedBy = "signed_by"
+        case workloadSubject = "workload_subject"
     }
 
     init(endpoint: String) { self.endpoint = endpoint }
@@ -90,6 +93,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         self.node = node
         name = tunnel.agent.bearer?.name
         key = tunnel.agent.bearer.flatMap { $0.firstKey.isEmpty ? nil : $0.firstKey }
+        workloadSubject = tunnel.agent.bearer?.workload?.subject
         tenant = tunnel.permit.tenant
         standby = tunnel.agent.isStandby ? true : nil
         signedBy = tunnel.agent.bearer.map { $0.signer ?? Self.otherSigner }
@@ -111,7 +115,8 @@ struct TunnelStatusRow: Decodable, Sendable {
     func json(showsStandby: Bool) -> JSONValue {
         let role: [(String, JSONValue)] = showsStandby && standby == true ? [("standby", .flag(true))] : []
         let state = status?.jsonFields { .text(ISO8601.format($0)) } ?? []
-        return .object(fields + role + Array(state.prefix(status?.state == .online ? 1 : state.count)))
+        let workload: [(String, JSONValue)] = workloadSubject.map { [("workload_subject", .text($0))] } ?? []
+        return .object(fields + workload + role + Array(state.prefix(status?.state == .online ? 1 : state.count)))
     }
 
     var storedJSON: JSONValue { .object(fields + (process.map { [("agent_id", JSONValue.text($0))] } ?? [])) }

@@ -267,10 +267,11 @@ final class UpstreamHandshake: ConnectionHandler {
         return request.tenant.isEmpty ? claimed ?? "" : request.tenant
     }
 
-    /// The tenant that the token names, or whose keys have verified it; nil if there is none, or for a login.
+    /// The tenant that the token names, or whose keys have verified it; nil for a login, a workload, or no tenant.
     private var tenantID: String? {
         if let claimed = grant?.bearer.tenant { return claimed }
-        guard !server.node.configuration.upstream.tenants.isEmpty, grant?.identity == nil else { return nil }
+        guard !server.node.configuration.upstream.tenants.isEmpty, grant?.identity == nil, grant?.bearer.workload == nil
+        else { return nil }
         return tenant
     }
 
@@ -445,15 +446,21 @@ final class UpstreamHandshake: ConnectionHandler {
         let owner = isAudited ? server.upstreamGate.owner(of: head, refusedFor: refusal.fault?.disclosed) : nil
         // The agent of a refused lane, resumption or renewal still has its tunnel.
         if !request.continuesTunnel, renewing == nil {
-            let known = owner ?? agent.processID.flatMap(server.node.agents.stored.agentName(ofProcess:))
-            server.node.problems.recordRefusalIfMisconfigured(
-                of: agent, head: head, refusal: refusal, reason: reason, owner: known)
-        }
-        if isAudited {
-            server.node.audit.recordRefusal(
-                of: endpoint ?? "", reason: error, name: grant?.bearer.name ?? owner, from: agent.client.textWithPort)
+            let known = owner?.name ?? agent.processID.flatMap(server.node.agents.stored.agentName(ofProcess:))
+            // Any user of a shared issuer can get a token of it.
+            if known != nil || grant != nil || !server.upstreamGate.namesWorkloadIssuer(head) {
+                server.node.problems.recordRefusalIfMisconfigured(
+                    of: agent, head: head, refusal: refusal, reason: reason, owner: known)
+            }
         }
         var response = LocalResponse(status, text)
+        response.advice = server.upstreamGate.workloadHint(for: head, refusedFor: refusal.fault)
+        if isAudited {
+            let bearer = grant?.bearer ?? owner
+            server.node.audit.recordRefusal(
+                of: endpoint ?? "", reason: error, name: bearer?.name, workload: bearer?.workload,
+                hint: response.advice, from: agent.client.textWithPort)
+        }
         // The node that has passed the dial on relays only answers that name this node.
         if passed != nil { response.lines = server.node.handshakeResponse.lines }
         if status == 404, !ReservedPath.mayBeReserved(head.pathAndQuery),

@@ -41,12 +41,17 @@ public struct AccessEvaluator<Lookup: RevocationLookup> {
     private let attempt: AccessAttempt
     /// The rule that matches the request; nil if none does.
     public let rule: AccessRules.Rule?
+    private let workloads: WorkloadList
     private let revocations: Lookup
     private let now: WallTime
 
-    public init(_ attempt: AccessAttempt, by rule: AccessRules.Rule?, revocations: Lookup, now: WallTime) {
+    public init(
+        _ attempt: AccessAttempt, by rule: AccessRules.Rule?, workloads: WorkloadList = WorkloadList(),
+        revocations: Lookup, now: WallTime
+    ) {
         self.attempt = attempt
         self.rule = rule
+        self.workloads = workloads
         self.revocations = revocations
         self.now = now
     }
@@ -55,7 +60,7 @@ public struct AccessEvaluator<Lookup: RevocationLookup> {
         var principal = Principal(grant, from: attempt.address)
         principal.isAtOpenPort = attempt.isAtOpenPort
         return Permissions.denialReason(
-            for: principal, using: attempt.scope, by: rule, revocations: revocations, now: now)
+            for: principal, using: attempt.scope, by: rule, workloads: workloads, revocations: revocations, now: now)
     }
 
     /// The verdict that needs no credentials; nil if the client has to authenticate.

@@ -21,7 +21,7 @@ public struct EndpointList: Sendable {
     public init(
         for grant: TokenGrant, from address: NumericAddress?, online: [String: [ServiceAdvertisement]],
         offline: [String: [ServiceAdvertisement]], rules: AccessRules, revocations: some RevocationLookup,
-        now: WallTime, exposure: PublicExposureClassifier? = nil
+        now: WallTime, exposure: PublicExposureClassifier? = nil, workloads: WorkloadList = WorkloadList()
     ) {
         let named = ServiceAdvertisement.allowEntryHashes(admitting: grant)
         let anonymous = ServiceAdvertisement.allowEntryHashes(admitting: nil)
@@ -34,11 +34,12 @@ public struct EndpointList: Sendable {
                 // An endpoint that only `everyone` allows is not listed: its secret name may be its only protection.
                 guard let rule = own.matchForNonHTTPClient(isUDP: offer.service == .udp).rule,
                     Permissions.denialReason(
-                        for: principal, using: endpoint, by: rule, revocations: revocations, now: now)
+                        for: principal, using: endpoint, by: rule, workloads: workloads, revocations: revocations,
+                        now: now)
                         == nil,
                     !rule.admitsEveryone
                         || rule.admitsExplicitly(grant)
-                            && (grant.identity != nil || grant.permits(endpoint)),
+                            && (grant.identity != nil || workloads.permits(grant, toReach: endpoint)),
                     grant.bearer.tenant.map({ revocations.isEndpoint(endpoint, ownedByTenant: $0) }) ?? true,
                     offer.admitsClient(withHashes: rule.admitsEveryone ? anonymous : named)
                 else { continue }

@@ -83,6 +83,7 @@ public struct Permissions: Sendable {
     /// The rules of `access`. Without that key, `proxy.auth` applies to all endpoints.
     public let access: AccessRules
     public let exposure: PublicExposureClassifier
+    public let workloads: WorkloadList
     private let serve: AccessRules
     private let operate: AccessRules
     private let tenants: TenantEndpointPatterns
@@ -93,6 +94,7 @@ public struct Permissions: Sendable {
     public init(_ server: ServerConfiguration) {
         access = AccessRules(forClientsOf: server)
         exposure = PublicExposureClassifier(server, rules: access)
+        workloads = WorkloadList(server.workloads)
 
         serve = AccessRules(server.serve)
         operate = AccessRules([server.admin.rule])
@@ -119,10 +121,11 @@ public struct Permissions: Sendable {
     /// - Parameter rule: the matching rule of `access`; nil if there is none.
     public static func denialReason(
         for principal: Principal, using endpoint: String, by rule: AccessRules.Rule?,
-        revocations: some RevocationLookup, now: WallTime
+        workloads: WorkloadList = WorkloadList(), revocations: some RevocationLookup, now: WallTime
     ) -> DenialReason? {
         do throws(DenialReason) {
-            try authorize(principal, using: endpoint, by: rule, revocations: revocations, now: now)
+            try authorize(
+                principal, using: endpoint, by: rule, workloads: workloads, revocations: revocations, now: now)
             return nil
         } catch {
             return error
@@ -142,7 +145,8 @@ public struct Permissions: Sendable {
         switch action {
         case .use(let endpoint, let isUDP):
             let rule = EndpointRules(for: endpoint, by: access).matchForNonHTTPClient(isUDP: isUDP).rule
-            try Self.authorize(principal, using: endpoint, by: rule, revocations: revocations, now: now)
+            try Self.authorize(
+                principal, using: endpoint, by: rule, workloads: workloads, revocations: revocations, now: now)
         case .serve(let endpoint, let tenant):
             guard authenticatesAgents else { return }
 
@@ -159,6 +163,12 @@ public struct Permissions: Sendable {
             guard owner == nil || owner == grant.bearer.tenant else { throw .otherToken }
             if grant.identity != nil {
                 if let endpoint { try Self.authorizeUser(principal, grant: grant, by: serve.rule(for: endpoint)) }
+                return
+            }
+            if grant.bearer.workload != nil {
+                guard endpoint.flatMap(tenants.owner(of:)) == nil,
+                    workloads.permits(grant, toServe: endpoint)
+                else { throw .otherToken }
                 return
             }
 
@@ -182,7 +192,7 @@ public struct Permissions: Sendable {
     }
 
     private static func authorize(
-        _ principal: Principal, using endpoint: String, by rule: AccessRules.Rule?,
+        _ principal: Principal, using endpoint: String, by rule: AccessRules.Rule?, workloads: WorkloadList,
         revocations: some RevocationLookup, now: WallTime
     ) throws(DenialReason) {
         guard let rule else { throw .closed }
@@ -194,7 +204,7 @@ public struct Permissions: Sendable {
 
         // A request without an endpoint passes here, because routing gives it a clearer error.
         guard grant.identity == nil, !endpoint.isEmpty else { return }
-        guard grant.permits(endpoint) else { throw .otherToken }
+        guard workloads.permits(grant, toReach: endpoint) else { throw .otherToken }
         if let tenant = grant.bearer.tenant, !revocations.isEndpoint(endpoint, ownedByTenant: tenant) {
             throw .otherToken
         }

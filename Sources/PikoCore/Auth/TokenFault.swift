@@ -29,6 +29,9 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     case removedTenant
     /// A claim, such as the subject, has a control character.
     case controlCharacter
+    /// The token names the issuer of a workload, but no entry has its subject or its audience. Clients and counters get
+    /// these two as `notPermitted`.
+    case unlistedSubject, unlistedAudience
 
     /// The faults that clients and counters can tell apart.
     public static var disclosedCases: [TokenFault] { allCases.filter { $0.disclosed == $0 } }
@@ -37,6 +40,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     public var disclosed: TokenFault {
         switch self {
         case .badSignature, .unknownKey, .notYetValid, .otherAudience: .invalid
+        case .unlistedSubject, .unlistedAudience: .notPermitted
         default: self
         }
     }
@@ -48,6 +52,8 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .unknownKey: "invalid token (its key is not in the JSON Web Key Set)"
         case .notYetValid: "invalid token (not valid yet: its nbf claim is ahead of the node's clock)"
         case .otherAudience: "invalid token (wrong audience or issuer)"
+        case .unlistedSubject: "endpoint not permitted (no workload lists the token's subject)"
+        case .unlistedAudience: "endpoint not permitted (no workload lists the token's audience)"
         default: text
         }
     }
@@ -65,7 +71,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid token"
         case .expired: "expired token"
         case .unknownTenant: "unknown tenant"
-        case .notPermitted: "endpoint not permitted"
+        case .notPermitted, .unlistedSubject, .unlistedAudience: "endpoint not permitted"
         case .keysUnavailable: "token keys unavailable"
         case .overloaded: "too many tokens at once"
         case .revoked: "revoked token"
@@ -84,7 +90,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid"
         case .expired: "expired"
         case .unknownTenant: "unknown_tenant"
-        case .notPermitted: "not_permitted"
+        case .notPermitted, .unlistedSubject, .unlistedAudience: "not_permitted"
         case .keysUnavailable: "keys_unavailable"
         case .overloaded: "overloaded"
         case .revoked: "revoked"

@@ -20,6 +20,8 @@ public struct TokenIdentifiers: Equatable, Sendable {
     public var generation: Int?
     /// The SHA-256 of the whole token in hex, if it is a tenant's token that gets a record; else nil.
     public var digest: String?
+    /// What the token of a workload says. `subject` is then the workload's principal.
+    public var workload: WorkloadIdentity?
 
     public init() {}
 

@@ -11,7 +11,7 @@ public struct LocalResponse {
     /// What exactly went wrong, if known.
     public var cause: StaticString?
     /// What the client can do, if the error does not say it.
-    public var advice: StaticString?
+    public var advice: String?
     /// Why a token was refused, for the list of problems. It is not sent.
     public var tokenFault: TokenFault?
     /// Empty if the request has none.
@@ -129,7 +129,7 @@ public struct LocalResponse {
         if !json.isEmpty { return json + "\n" }
         var json = "{\"error\":\"\(text)\""
         if let cause { json += ",\"cause\":\"\(cause)\"" }
-        if let advice { json += ",\"hint\":\"\(advice)\"" }
+        if let advice { json += ",\"hint\":\(JSONValue.text(advice).text)" }
         if !requestID.isEmpty { json += ",\"request_id\":\"\(requestID)\"" }
         // Without a line end, the prompt of a shell would follow the text.
         return json + "}\n"

@@ -136,7 +136,7 @@ extension Message {
             fix: "Ask the operator to run `piko server revoke NAME --undo`."),
         .response(
             401, "endpoint not permitted", "The token is valid, but not for this endpoint.",
-            fix: "Get a token that lists the endpoint."),
+            fix: "Get a token that lists the endpoint. For a CI job or pod, follow the `hint` and check `workloads`."),
         .response(
             401, "unknown tenant", "The token or `x-piko-tenant-id` names a tenant that does not exist.",
             fix: "Correct the id, or add the tenant."),

@@ -133,6 +133,18 @@ extension Message {
             "agents need no token", "Agents need no token, so any host that reaches the port can serve any endpoint.",
             fix: "Set `secret_file`, or a key in `upstream.auth`."),
         .warning(
+            "shared issuer", "A port gives full access to any token of an issuer that signs for all its customers.",
+            fix: "Use `workloads`, or an issuer of your own."),
+        .warning(
+            "JWKS without audience", "A port accepts tokens that its issuer has signed for other services.",
+            fix: "Set `audience` in that `auth` section."),
+        .warning(
+            "subject without ids", "A workload's subject has a name that another account may register later.",
+            fix: "Switch the repository or project to subjects with ids, and list those."),
+        .warning(
+            "JWKS without TLS", "The keys of a workload's issuer are fetched without TLS.",
+            fix: "Use an `https` or `file` URL."),
+        .warning(
             unclear: "rule that never decides", "An access rule is shadowed by earlier rules.",
             fix: "Move it up, or remove it: the first matching rule applies."),
         .warning(
@@ -267,7 +279,7 @@ extension Message {
     static let accessLog: [Message] = [
         .warning(
             unclear: "key set not read", "The JSON Web Key Set (JWKS) could not be fetched.",
-            fix: "Check `jwks.endpoint`, and the network path to it."),
+            fix: "Check `jwks.endpoint` or the workload's `issuer`, and the network path to it."),
         .warning(
             unclear: "nobody can log in", "Single sign-on (SSO) is unavailable.",
             fix: "Check `login.issuer`, and the network path to the provider."),

@@ -40,8 +40,11 @@ extension Message {
         .problem(
             .either, "access_open",
             "Authentication or access rules are missing. This is critical if other nodes have rules.",
-            fix: "Give all nodes the same configuration, with `secret_file`.",
-            texts: ["Agents need no token", "{node} allows all clients", "A server runs without its file {path}"]),
+            fix: "Give all nodes the same configuration, with `secret_file`. For a shared issuer, use `workloads`.",
+            texts: [
+                "Agents need no token", "{node} allows all clients", "A server runs without its file {path}",
+                "{section} trusts the shared issuer {host}",
+            ]),
         .problem(
             .warning, "endpoint_public", "Any client can connect to a TCP or UDP endpoint, although no rule allows it.",
             fix: "Set `secret_file`, or add an access rule for `everyone`.",
@@ -70,9 +73,9 @@ extension Message {
             ]),
         .problem(
             .either, "token_keys_missing",
-            "The JWKS cannot be fetched. This is critical if the node has no earlier keys.",
-            fix: "Check `jwks.endpoint`, and the network path to it.",
-            texts: ["{node} cannot read its JSON Web Key Set"]),
+            "A JWKS cannot be fetched. This is critical if a port has no earlier keys.",
+            fix: "Check `jwks.endpoint` or the workload's `issuer`, and the network path to it.",
+            texts: ["{node} cannot read its JSON Web Key Set", "{node} has no keys of the issuer {issuer}"]),
         .problem(
             .warning, "sso_unavailable", "New logins fail, because the provider does not respond properly.",
             fix: "Check `login.issuer`, and the network path to it.", texts: ["The SSO provider is unavailable"]),

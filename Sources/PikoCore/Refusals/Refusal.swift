@@ -40,6 +40,8 @@ public struct Refusal: Equatable, Sendable, CustomStringConvertible {
     public let reason: Reason
     /// What went wrong on the way to the service, if the node has reported it.
     public var cause: ProxyError.Cause?
+    /// The node's advice about a refused token. Shortened and escaped.
+    public var tokenHint: String?
     /// False if only single sign-on gives access.
     public var acceptsTokens: Bool = true
     /// The path as the node received it, if the node serves nothing there. Shortened and escaped.

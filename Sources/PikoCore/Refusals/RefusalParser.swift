@@ -33,6 +33,10 @@ extension Refusal {
             if !acceptsTokens || hasSurprisingCause { text += ": \(detail)" }
         }
 
+        if reason.tokenFault != nil, let hint = json?["hint"]?.string {
+            tokenHint = IntermediaryResponse.sanitized(hint, maxLength: 2 * Self.maxTextLength)
+        }
+
         text = IntermediaryResponse.sanitized(text, maxLength: Self.maxTextLength)
         receivedPath = field(Self.pathField).map { IntermediaryResponse.sanitized($0) }
         receivedHost = field(Self.hostField).map { IntermediaryResponse.sanitized($0) }

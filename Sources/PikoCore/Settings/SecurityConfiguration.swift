@@ -18,6 +18,8 @@ public struct AuthConfiguration: Equatable, Sendable {
     public var jwks = JWKSConfiguration()
     /// What new tokens say about the server. No key sets it; it follows from `address`.
     public var server: PinnedServer?
+    /// If not empty, only the tokens of these workloads are accepted. No key sets it; it follows from `workloads`.
+    public var workloads: [WorkloadConfiguration] = []
 
     public init() {}
 
@@ -30,6 +32,15 @@ public struct AuthConfiguration: Equatable, Sendable {
     }
 
     package var hasOwnKey: Bool { !secrets.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }
+    package var hasPublicKeys: Bool { !jwks.endpoint.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }
+
+    /// Whether a token with these claims is accepted if it has the signature of one of the public keys.
+    package func mayAccept(issuer: String, audiences: [String]) -> Bool {
+        var claims = TokenClaims()
+        claims.issuer = issuer
+        claims.audience = audiences
+        return hasPublicKeys && TokenRules(self).fits(claims)
+    }
 }
 
 /// `…auth.jwks.*`.

@@ -32,6 +32,8 @@ public struct ServerConfiguration: Equatable, Sendable {
     public var access: [AccessRule] = []
     /// Which people may serve which endpoints, in the same form. Tokens name their endpoints themselves.
     public var serve: [AccessRule] = []
+    /// CI jobs and pods that authenticate with the tokens of their platforms.
+    public var workloads: [WorkloadConfiguration] = []
     /// Ports that lead to TCP endpoints.
     public var ports: [PublicPort] = []
     /// How long open requests and connections may continue after SIGTERM.

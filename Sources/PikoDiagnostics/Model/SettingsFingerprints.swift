@@ -62,6 +62,7 @@ extension ServerConfiguration {
             "upstream.allow_devices_without_id": ["\(upstream.allowDevicesWithoutID)"],
             "admin.auth": admin.auth.sharedParts,
             "admin.allow": [Fingerprints.joinAsSet(admin.allow)],
+            "workloads": [Fingerprints.joinAsSet(workloads.map(\.sharedText))],
         ]
     }
 
@@ -84,6 +85,13 @@ extension TenantConfiguration {
     fileprivate var sharedText: String {
         SettingsFingerprints.joinLengthPrefixed(
             [id, SettingsFingerprints.joinAsSet(endpoints)] + auth.sharedParts)
+    }
+}
+
+extension WorkloadConfiguration {
+    fileprivate var sharedText: String {
+        SettingsFingerprints.joinLengthPrefixed(
+            [name, issuer, audience] + [subjects, reach, serve].map(SettingsFingerprints.joinAsSet))
     }
 }
 

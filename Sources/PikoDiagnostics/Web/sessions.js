@@ -15,7 +15,7 @@ export async function askSessions(parameters) {
 function sessionTable(rows, mayRevoke) {
   const agent = ({agent: name, agent_id: id, tenant_id: tenant}) => id ? link(href('agents', {name, tenant_id: tenant}, id), name) : name;
   const columns = [
-    {title: 'Subject', className: 'name', cell: (row) => [row.subject ?? make('span', {className: 'dim'}, 'Anonymous'), below(row.client)]},
+    {title: 'Subject', className: 'name', cell: (row) => [row.subject ?? make('span', {className: 'dim'}, 'Anonymous'), below(row.workload_subject), below(row.client)]},
     {title: 'Endpoint', className: 'text', cell: (row) => [linkTo('endpoints', row.endpoint_id), below(row.target)]},
     {title: 'Agent', className: 'wide text', cell: (row) => [agent(row), below(row.tenant_id && ['Tenant ', linkTo('tenants', row.tenant_id)])]},
     {title: 'Node', className: 'wide', cell: ({node_id: id}) => [id, below(nodeAddress(id))]},

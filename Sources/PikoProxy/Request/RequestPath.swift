@@ -391,7 +391,7 @@ extension ClientConnection {
             proxy.phases.record(.rejected(reason, status: response.status, text: response.text), of: self)
         }
         if response.status == 401 || response.status == 403 {
-            proxy.phases.recordDenial(of: self, error: response.text)
+            proxy.phases.recordDenial(of: self, error: response.text, fault: response.tokenFault ?? error.tokenFault)
         }
         proxy.phases.explain(&response, of: error, to: self)
         responder.write(response, to: downstream, for: &request, closes: closes)

@@ -118,7 +118,7 @@ package protocol RequestPhases: AnyObject {
 
     func record(_ outcome: ClientOutcome, of client: ClientConnection)
     /// A client may not do what it wanted.
-    func recordDenial(of client: ClientConnection, error: StaticString)
+    func recordDenial(of client: ClientConnection, error: StaticString, fault: TokenFault?)
     /// A request that has a line in an agent's audit log has ended.
     func endSession(of client: ClientConnection, error: StaticString?)
     /// Whether an endpoint without an agent had one lately.

@@ -316,6 +316,7 @@ extension ClusterProblemList {
         case .expired: "If the node's clock is right, give the agent a new token."
         case .missing: "If the agent has a token, a proxy removes its header. Otherwise create one with 'piko token'."
         case .unknownTenant: "Run 'piko server tenant add', or check upstream.tenants and connect.tenant_id."
+        case .unlistedSubject, .unlistedAudience: "Add the agent to workloads. The audit log has its claims."
         case .notPermitted: "Give the agent a token for these endpoints, or remove the listeners."
         default: ""
         }

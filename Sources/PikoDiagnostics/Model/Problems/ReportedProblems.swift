@@ -215,6 +215,13 @@ extension ClusterProblemList {
                 + (hasOld ? "tokens with newer keys are refused." : "all tokens are refused.")
             if !report.detail.isEmpty { problem.why += " The error: \(report.detail)." }
             return problem
+        case .missingWorkloadKeys:
+            var problem = Problem(
+                .tokenKeysMissing, subject: "\(node) \(report.subject)", level: .warning,
+                what: "\(node) has no keys of the issuer \(report.subject).")
+            problem.why = "It refuses the workloads of this issuer. The error: \(report.detail)."
+            problem.advice = "Check issuer and jwks.endpoint in workloads, and the network path to them."
+            return problem
         case .providerFails:
             var problem = Problem(
                 .ssoUnavailable, subject: "", level: .warning, what: "The SSO provider is unavailable.")
@@ -269,6 +276,14 @@ extension ClusterProblemList {
             var problem = Problem(.accessOpen, subject: "upstream.auth", level: .warning, what: "Agents need no token.")
             problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
             problem.advice = "Set secret_file, or a key of its own in upstream.auth, and give each agent a token."
+            return problem
+        case .sharedIssuer:
+            let isAdmin = report.subject == "admin.auth"
+            var problem = Problem(
+                .accessOpen, subject: "\(report.subject).issuer", level: .warning,
+                what: "\(report.subject) trusts the shared issuer \(report.detail).")
+            problem.why = "Any account that gets a token there \(isAdmin ? "is an operator" : "gets every endpoint")."
+            problem.advice = isAdmin ? "Use an issuer of your own." : "Set require_endpoints, and use workloads for CI."
             return problem
         case .unusedFile:
             var problem = Problem(
