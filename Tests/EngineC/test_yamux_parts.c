@@ -59,7 +59,7 @@ static const uint64_t plenty = 1 << 30;
 
 static uint32_t grown(uint64_t trip, uint64_t rate, uint32_t largest, uint64_t left) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = left, TRIP(trip * ms), .largest = largest};
     yamux_window_init(&w, 0);
     run(&w, &growth, trip, rate, 0);
@@ -83,7 +83,7 @@ static void the_window_meets_the_bandwidth_delay_product(void) {
 static void those_that_stand_still_leave_room_for_others(void) {
     enum { STREAMS = 9 };
     yamux_window w[STREAMS];
-    yamux_budget budget = {512 << 20};
+    yamux_budget budget = {.left = 512 << 20};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     for (int i = 0; i < STREAMS; i++) {
         yamux_window_init(&w[i], 0);
@@ -101,7 +101,7 @@ static void sessions_share_what_the_process_has(void) {
     enum { SESSIONS = 250 };
     static yamux_window w[SESSIONS][4];
     static yamux_growth growth[SESSIONS];
-    yamux_budget budget = {512 << 20};
+    yamux_budget budget = {.left = 512 << 20};
     for (int i = 0; i < SESSIONS; i++) {
         growth[i] = (yamux_growth){.budget = &budget, .left = 64 << 20, TRIP(500 * ms), .largest = 16 << 20};
         for (int k = 0; k < 4; k++) {
@@ -122,7 +122,7 @@ static void sessions_share_what_the_process_has(void) {
 // A near peer whose answers take long because the window fills queues on the way.
 static void full_queues_do_not_widen_the_window(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, .shortest_ns = 1000 * ms, .largest = 16 << 20};
     yamux_growth_learn(&growth, ms);
     for (int i = 0; i < 20; i++) yamux_growth_learn(&growth, 20 * ms);
@@ -134,7 +134,7 @@ static void full_queues_do_not_widen_the_window(void) {
 // An upload at 20 Mbit/s across 50 ms. The buffers of an ingress make pings take 400 ms.
 static void windows_grow_by_the_shortest_round_trip(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(400 * ms), .largest = 16 << 20};
     growth.shortest_ns = 50 * ms;
     yamux_window_init(&w, 0);
@@ -145,7 +145,7 @@ static void windows_grow_by_the_shortest_round_trip(void) {
 // 4 MB/s with a round trip of 10 ms, to a peer that answers pings after 5 s.
 static void who_answers_pings_late_has_no_larger_window_for_it(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, .shortest_ns = 1000 * ms, .largest = 16 << 20};
     for (int i = 0; i < 100; i++) yamux_growth_learn(&growth, 5000 * ms);
     CHECK_EQUAL(growth.round_trip_ns, 1000 * ms);
@@ -159,7 +159,7 @@ static void who_answers_pings_late_has_no_larger_window_for_it(void) {
 // A window that was announced is never taken back; the next updates are smaller than what was read.
 static void a_slow_reader_gives_back_what_its_window_grew_by(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     yamux_window_init(&w, 0);
     run(&w, &growth, 50, 1000000, 0);
@@ -175,7 +175,7 @@ static void a_slow_reader_gives_back_what_its_window_grew_by(void) {
 // From a complete stop: nothing may wait for bytes that will not arrive.
 static void a_reader_that_goes_on_after_a_stop_gets_all(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     yamux_window_init(&w, 0);
     run(&w, &growth, 50, 1000000, 0);
@@ -193,7 +193,7 @@ static void a_reader_that_goes_on_after_a_stop_gets_all(void) {
 // A fast connection delivers a whole window at once, slightly later than the shortest measured round trip.
 static void a_window_that_comes_in_one_burst_grows(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     yamux_window_init(&w, 0);
     for (uint64_t now = 1; now <= 7; now++) {
@@ -208,7 +208,7 @@ static void a_window_that_comes_in_one_burst_grows(void) {
 // 1.8 MB/s across 50 ms. Each `period` begins with 50 ms in which the reader consumes nothing.
 static uint32_t size_with_gaps(uint64_t period, bool has_backlog) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     yamux_window_init(&w, 0);
     for (uint64_t now = 1; now < 10000; now++) {
@@ -230,7 +230,7 @@ static void a_reader_that_waits_for_lost_packets_gets_up_to_twice_the_window(voi
 
 static void without_a_round_trip_nothing_grows(void) {
     yamux_window w;
-    yamux_budget budget = {plenty};
+    yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, .largest = 16 << 20};
     yamux_window_init(&w, 0);
     CHECK(yamux_window_receive(&w, CW_YAMUX_INITIAL_WINDOW));
@@ -277,6 +277,21 @@ static void a_remembered_window_is_a_limited_loan(void) {
     CHECK_EQUAL(borrow(windows, &growth, 2000), 0);
 }
 
+static void idle_loans_and_clients_leave_the_budget_to_tunnels(void) {
+    yamux_budget budget = {.left = 16 << 20, .limit = 16 << 20};
+    yamux_growth tunnel = yamux_growth_new(16 << 20, 64 << 20);
+    tunnel.budget = &budget;
+    yamux_growth client = tunnel;
+    client.is_secondary = true;
+
+    yamux_window idle;
+    yamux_growth_learn(&tunnel, 150000000);
+    yamux_growth_remember(&tunnel, &(yamux_window){.size = 8 << 20}, 8 << 20, 1000);
+    CHECK_EQUAL(borrow(&idle, &tunnel, 2000), 4 << 20);
+    CHECK_EQUAL(yamux_growth_take(&client, 1 << 20), 0);
+    CHECK_EQUAL(yamux_growth_take(&tunnel, 16 << 20), 4 << 20);
+}
+
 static uint64_t measure_rate(lane_rate *rate, size_t bytes, uint64_t queued_ms) {
     lane_rate_record_sent(rate, bytes, true, 0);
     lane_rate_record_ping(rate);
@@ -293,6 +308,7 @@ static void only_a_queue_lowers_the_rate_of_a_hidden_path(void) {
 
 int main(void) {
     a_remembered_window_is_a_limited_loan();
+    idle_loans_and_clients_leave_the_budget_to_tunnels();
     only_a_queue_lowers_the_rate_of_a_hidden_path();
     windows_do_not_grow_while_they_hold_more_than_a_lowered_limit();
     the_table_is_a_set_of_ids();
