@@ -68,6 +68,8 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private static let maxRequestSize: UInt64 = 64 << 10
     /// Without resumption, a larger upload may still wait in a node, so its service gets this long to read it.
     private static let uploadTimeout: TimeAmount = .minutes(5)
+    /// How long a service may pause while it reads a complete job. Without a limit, a hung one would leak sessions.
+    private static let maxServicePause: TimeAmount = .minutes(60)
 
     private let first: Connection
     let second: Connection
@@ -238,13 +240,18 @@ public final class Relay: ConnectionHandler, FlowHandler {
     private func watchHalfClosedClient(isUpload: Bool) {
         let orphanedAt = first.loop.now + (isUpload ? Self.uploadTimeout : Self.orphanTimeout)
         var progress: UInt64 = 0
+        var progressAt = first.loop.now
         restTimer = Timer(on: first.loop) { [unowned self] in
             // No flow reports the progress of the last bytes any more.
-            if exchange(&progress, with: second.progress) != progress { first.reportProgress() }
+            if exchange(&progress, with: second.progress) != progress {
+                progressAt = first.loop.now
+                first.reportProgress()
+            }
             restTimer?.arm(Self.halfClosedCheckInterval)
 
             guard first.loop.now >= orphanedAt, first.carrier == "tcp" || first.carrier == "tls" else { return }
-            guard first.isReset, isHalfClosedByFirst, second.unacknowledged?.count == 0 else {
+            let hasWaited = second.unacknowledged?.count == 0 || first.loop.now - progressAt >= Self.maxServicePause
+            guard first.isReset, isHalfClosedByFirst, hasWaited else {
                 return first.setProbeIdle(Self.halfClosedCheckInterval)
             }
             sourceBroke(Self.forth, .reset)
@@ -290,12 +297,14 @@ public final class Relay: ConnectionHandler, FlowHandler {
         watchRest(for: receiver)
     }
 
-    /// A service may take any time to read a complete job, unless it sends: a client that has left would reset it, too.
-    private func watchRest(for receiver: Connection) {
+    /// A service may pause while it reads a complete job, unless it sends: a client that has left would reset it, too.
+    private func watchRest(for receiver: Connection, pausedFor pause: TimeAmount = .zero) {
         let before = receiver.progress
         restTimer = Timer(on: first.loop) { [unowned self] in
-            let isAwaited = receiver === second && first.hasEnded && !hasUnwantedBytes
-            guard receiver.progress == before, !isAwaited else { return watchRest(for: receiver) }
+            guard receiver.progress == before else { return watchRest(for: receiver) }
+            if receiver === second, first.hasEnded, !hasUnwantedBytes, pause < Self.maxServicePause {
+                return watchRest(for: receiver, pausedFor: pause + Self.restTimeout)
+            }
             receiver.timeOut()
             fail(.timeout)
         }
