@@ -163,3 +163,23 @@ def test_the_response_timeout_begins_when_the_service_stops_reading(piko, rate, 
         client.send(b"PUT / HTTP/1.1\r\nHost: web.example.com\r\nContent-Length: 200000\r\n\r\n" + JOB[:200_000])
         assert client.read_until(b"\r\n").split()[1] == status
         assert not rate or received.result() == JOB[:200_000]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("rate", "status"), [(10_000, b"200"), (0, b"504")])
+def test_a_node_waits_while_the_service_reads_a_body_that_has_reached_the_agent(piko, rate, status):
+    def serve(sock):
+        head = b""
+        while not head.endswith(b"\r\n\r\n"):
+            head += sock.recv(1)
+        body = read_slowly(sock, 20, rate, total=250_000)
+        with contextlib.suppress(OSError):
+            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        return body
+
+    node = piko.server("--proxy.timeout", "8s")
+    with device(serve) as (addr, received), Wire(connect(node.proxy, 40)) as client:
+        piko.agent("http", node, "web", addr)
+        client.send(b"PUT / HTTP/1.1\r\nHost: web.example.com\r\nContent-Length: 250000\r\n\r\n" + JOB[:250_000])
+        assert client.read_until(b"\r\n").split()[1] == status
+        assert not rate or received.result() == JOB[:250_000]

@@ -102,17 +102,24 @@ extension ClientConnection {
         handle(.uploadWatched(moving: bodyBytes != clocks.bytes || (upstream.connection?.queued ?? 0) > 0))
     }
 
-    /// The response timeout begins again while the upstream takes the rest of an upload that has left the client.
+    /// A smaller body fits into the socket of a service that does not read, so it shows no progress.
+    private static let largeBody: UInt64 = 64 << 10
+
+    /// The response timeout begins again while the service takes the rest of an upload that has left the client. That
+    /// rest may wait here or at a later hop, which reports its progress.
     func watchQueuedUpload() {
-        guard (upstream.connection?.queued ?? 0) > 0, !request.exchange.isUploading else { return }
+        let mayWait = request.record.requestBytes >= Self.largeBody || (upstream.connection?.queued ?? 0) > 0
+        guard mayWait, !request.exchange.isUploading else { return }
         _ = pollUploadProgress()
         clocks.check = min(clocks.check, proxy.loop.now + .seconds(1))
     }
 
     private func checkQueuedUpload() {
-        guard request.exchange.phase == .waiting, (upstream.connection?.unacknowledged?.count ?? 0) > 0 else { return }
+        guard request.exchange.phase == .waiting else { return }
         clocks.check = proxy.loop.now + .seconds(1)
-        if pollUploadProgress() { setTimeout(responseTimeout) }
+        guard pollUploadProgress() else { return }
+        setTimeout(responseTimeout)
+        downstream.reportProgress()
     }
 
     /// Time without progress after which the response to a half-closed client is aborted.
