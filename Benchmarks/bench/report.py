@@ -5,14 +5,18 @@
 
 import datetime
 import os
+import pathlib
 import re
 import subprocess
+
+from . import call_chart
 
 HEADINGS = ["work", "yardstick", "piko", "ratio", "limit", ""]
 PAGE_HEADINGS = ["workload", "baseline", "piko", "piko ÷ baseline"]
 RIVAL_HEADINGS = ["workload", "piko", "Piko 0.9", "frp", "chisel"]
 MEASURED = "Measured {date} on {machine}, {plan}.\nCommit {commit}. {noise}"
 NETWORK = "Over an emulated WAN link"
+CALLS = "API calls to a distant agent"
 COMPRESSION = "Compression"
 PRODUCTION = "On the production path"
 BULK = "Bulk transfers"
@@ -33,7 +37,7 @@ def section_of(row):
         return RIVALS
     if row.startswith("scale"):
         return None
-    sections = {"wan-lanes": None, "defaults": DEFAULTS}
+    sections = {"wan-lanes": None, "calls": CALLS, "defaults": DEFAULTS}
     return sections.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 
@@ -58,10 +62,13 @@ def write(path, section, figures, plan):
     measured = MEASURED.format(
         date=datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%d %H:%M UTC"),
         machine=machine(),
-        plan=f"{plan.rounds} rounds" + (f" of {plan.seconds} s" if section != NETWORK else ""),
+        plan={NETWORK: f"{plan.rounds} rounds", CALLS: "one round"}.get(section, f"{plan.rounds} rounds of {plan.seconds} s"),
         commit=commit(),
         noise=f"Other processes used up to {noise:.0%} of the CPU during a round." if noise > 0.03 else "",
     ).strip()
+    if section == CALLS:
+        (pathlib.Path(path).parent / call_chart.PICTURE).write_text(call_chart.chart(figures))
+        figures = [figure for figure in figures if re.match(r"150 ms, HTTP/1.1, \w+, 1 at once, three", figure.work)]
     rows = [figure.page_cells() for figure in figures]
     rows = rival_table(rows) if section == RIVALS else markdown(PAGE_HEADINGS, rows)
     with open(path, encoding="utf-8") as file:

@@ -9,7 +9,7 @@ import re
 from typing import NamedTuple
 
 from .process import BenchError
-from .report import BULK, COMPRESSION, NETWORK, OTHERS, PRODUCTION, RIVALS
+from .report import BULK, CALLS, COMPRESSION, NETWORK, OTHERS, PRODUCTION, RIVALS
 
 CHART = "../images/benchmarks.svg"
 README = "../../README.md"
@@ -47,6 +47,10 @@ CHOICES = [
            "with BBR on all hosts"),
     Choice("time of a download with 1 % loss", RIVALS, "1 % loss, an HTTP download, CUBIC: time per MB",
            "with CUBIC, the default of Linux"),
+    Choice("time of an API call at 150 ms RTT, vs. a direct call", CALLS,
+           "150 ms, HTTP/1.1, up, 1 at once, three nodes, HAProxy: 200 kB", "for a POST of 200 kB"),
+    Choice("time of an API call at 150 ms RTT, vs. a direct call", CALLS,
+           "150 ms, HTTP/1.1, up, 1 at once, three nodes, HAProxy: 1 MB", "for a POST of 1 MB"),
     Choice("CPU per small HTTP request, vs. two nginx", OTHERS, "12-byte responses, 32 connections: CPU per request"),
     Choice("CPU per request in a cluster with TLS, tokens and logs, vs. three nginx", PRODUCTION,
            "12-byte responses, 32 connections, vs. three nginx with TLS and logs: CPU per request"),
