@@ -179,6 +179,12 @@ def test_sessions_and_tunnels_are_listed_and_end_with_their_permission(piko, pla
             eventually(lambda: not server.serves("db"))
 
 
+@pytest.mark.parametrize("name", ["migrate", JOB])
+def test_revoking_the_name_or_subject_of_an_entry_suggests_its_principal(piko, platform, name):
+    server = Server(piko, "node", proxy=signed_with(NEW), workloads=[platform.entry(reach=["db"])])
+    assert "did you mean workload:migrate?" in server.command("revoke", name).out
+
+
 def test_removing_the_last_entry_of_an_issuer_resets_the_client(piko, platform):
     server = Server(piko, "node", proxy=signed_with(NEW), workloads=[platform.entry(reach=["db"])])
     with Service(mirror, raw=True) as service:
@@ -260,7 +266,7 @@ def test_the_check_refuses_unsafe_or_ambiguous_entries(piko, tmp_path, platform)
     assert check(piko, tmp_path, workloads=[good, other])[0] == 0
 
     for workloads, sections, error in (
-        ([{**good, "subjects": ["repo:acme/app:*"]}], {}, "workloads[0].subjects: expected exact subjects"),
+        ([{**good, "subjects": ["repo:a@1/b@2:*"]}], {}, 'subjects: expected exact subjects, not patterns, got "repo:a@1/b@2:*"'),
         ([{**good, "subjects": []}], {}, "workloads[0].subjects"),
         ([{**good, "audience": ""}], {}, "workloads[0].audience"),
         ([{**good, "name": "a b"}], {}, "workloads[0].name"),
@@ -273,6 +279,7 @@ def test_the_check_refuses_unsafe_or_ambiguous_entries(piko, tmp_path, platform)
         ([good], {"proxy": {}}, "workloads[0].reach: expected secret_file"),
         ([{**good, "serve": ["shop"]}], {"upstream": {}}, "workloads[0].serve: expected secret_file"),
         ([good], {"admin": {"auth": keys}}, "admin.auth accepts the same tokens"),
+        ([good], {"admin": {"auth": {"jwks": {"endpoint": "https://copy.example.com"}}}}, "admin.auth.issuer: expected"),
         ([good], {"upstream": {"auth": {**keys, "issuer": platform.url}}}, "upstream.auth accepts the same tokens"),
     ):
         status, log = check(piko, tmp_path, workloads=workloads, **sections)

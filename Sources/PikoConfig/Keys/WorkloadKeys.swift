@@ -32,7 +32,7 @@ extension WorkloadConfiguration {
         if subjects.isEmpty { throw ConfigurationError("\(key).subjects: expected the sub claims of its tokens") }
         for subject in subjects
         where subject.isEmpty || subject.contains("*") || UntrustedText.hasControlCharacter(subject.utf8) {
-            throw .expected("exact subjects, not patterns", at: "\(key).subjects", got: subject)
+            throw .expected("exact subjects, not patterns", at: key, gotSubject: subject)
         }
         if reach.isEmpty, serve.isEmpty { throw ConfigurationError("\(key): expected endpoints in reach or serve") }
 
@@ -61,8 +61,7 @@ extension ServerConfiguration {
                 throw .expected("a unique name", at: "\(key).name", got: workload.name)
             }
             for identity in workload.identities where !identities.insert(identity).inserted {
-                throw .expected(
-                    "each subject once for an issuer and audience", at: "\(key).subjects", got: identity.subject)
+                throw .expected("each subject once for an issuer and audience", at: key, gotSubject: identity.subject)
             }
             if let other = keySets.updateValue(workload.keySetURL, forKey: workload.trust), other != workload.keySetURL
             {
@@ -88,10 +87,25 @@ extension ServerConfiguration {
         where auth.mayAccept(issuer: workload.issuer, audiences: [workload.audience]) {
             let url: String = auth.jwks.endpoint
             let hasSameKeys: Bool = url.hasPrefix("\(workload.issuer)/") || !url.isEmpty && url == workload.keySetURL
-            guard !auth.issuer.isEmpty || hasSameKeys else { continue }
-            throw ConfigurationError(
-                "\(key).audience: \(section).auth accepts the same tokens; remove the issuer there, or give each its "
-                    + "own audience")
+            if !auth.issuer.isEmpty || hasSameKeys {
+                throw ConfigurationError(
+                    "\(key).audience: \(section).auth accepts the same tokens; remove the issuer there, or give each "
+                        + "its own audience")
+            }
+
+            // Any JWKS may be a copy of the issuer's. Only the proxy and upstream ports look for a workload first.
+            if !url.isEmpty, section != "proxy", section != "upstream" {
+                throw ConfigurationError(
+                    "\(section).auth.issuer: expected the issuer of its JWKS, so that it accepts no token of \(key)")
+            }
         }
+    }
+}
+
+extension ConfigurationError {
+    /// `quoted` would mask the "@" in GitHub's subjects like the password of a URL.
+    fileprivate static func expected(_ expected: String, at key: String, gotSubject subject: String) -> Self {
+        let shown: String = UntrustedText.escaped(String(subject.unicodeScalars.prefix(255)), for: .terminal)
+        return Self("\(key).subjects: expected \(expected), got \"\(shown)\"")
     }
 }

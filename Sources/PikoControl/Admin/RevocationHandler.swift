@@ -218,11 +218,13 @@ final class RevocationHandler {
             && node.tenants.tenantID(forRevocationName: request.name) == nil
         let listed: [String] = isMistaken ? Array(subjects.sorted().prefix(Self.maxSubjects)) : []
         let asked: [(String, JSONValue)] = request.listsSubjects ? [("endpoint_subjects", list(listed))] : []
+        let workload = node.configuration.workloads.first { ([$0.name] + $0.subjects).contains(request.name) }
+        let similar: String? = workload?.principal ?? traces.similar
         let fields: [(String, JSONValue)] = [
             ("name", .text(request.name)), ("revoked", .flag(request.revokes)), ("changed", .flag(changes)),
             // If the name has never connected, it may be misspelt.
             ("known", .flag(isKnown || traces.known || traces.agents + traces.clients > 0)),
-            ("similar", isKnown ? .null : traces.similar.map { .text($0) } ?? .null),
+            ("similar", isKnown ? .null : similar.map { .text($0) } ?? .null),
             ("ended_agents", .number(UInt64(traces.agents))), ("ended_clients", .number(UInt64(traces.clients))),
             ("keys", list(keys)), ("with_key", .flag(request.withKey)),
             // False if a restart of all nodes would lose the change.
