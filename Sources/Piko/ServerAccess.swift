@@ -21,8 +21,8 @@ final class ServerAccess: Sendable {
     private let token: PikoToken?
     private let options: PikoOptions
     private let certificates: Mutex<[KeyPins?: Certificates]> = Mutex([:])
-    /// What the first token that could be read says about its server. Later tokens do not change it.
-    private let tokenServer: Mutex<PinnedServer??> = Mutex(.none)
+    /// The first token that could be read. Later ones do not change the server.
+    private let firstToken: Mutex<String?> = Mutex(nil)
     private let pools: Mutex<[LoopBound<EndpointConnectionPool>]> = Mutex([])
 
     init(upstream: URLText?, proxy: URLText?, _ token: PikoToken?, _ options: PikoOptions, _ logger: Logger) {
@@ -84,11 +84,17 @@ final class ServerAccess: Sendable {
         case .file(let path): connect.tokenFile = path
         case nil: break
         }
-        if let url { connect.url = try parse(url) }
-        connect.tls.rootCAs = options.rootCertificates ?? ""
-        connect.tls.pin = options.pin.flatMap { KeyPins($0) }
 
-        if let server = try server(in: connect, isNeeded: url == nil) { connect.adopt(server, hasURL: url != nil) }
+        var sources: ConnectSources = ConnectSources(port: .proxy)
+        if let url { sources.url = try parse(url) }
+        sources.token = firstToken(of: connect)
+        sources.trust = ServerTrust(pin: options.pin.flatMap { KeyPins($0) }, rootCAs: options.rootCertificates ?? "")
+        let choice: ServerChoice = sources.choose()
+        guard choice.urlSource != .default else {
+            throw PikoError(
+                .configuration, "token: expected a readable token that has its server's URL; or use Piko(url:token:)")
+        }
+        connect.apply(choice)
         if let pin = options.pin, KeyPins(pin) == nil || connect.url.scheme != .https {
             throw PikoError(.configuration, "pin: expected an https URL, and \(KeyPins.expected), got \"\(pin)\"")
         }
@@ -101,21 +107,20 @@ final class ServerAccess: Sendable {
 
     private func parse(_ url: URLText) throws(PikoError) -> ConfiguredURL {
         if let valid = ConfiguredURL(url.text) { return valid }
+        let shown: String = ShownText.value(url.text)
         throw PikoError(
             .configuration,
-            "\(url.parameter): expected an http or https URL such as https://piko.example.com, got \"\(url.text)\"")
+            "\(url.parameter): expected an http or https URL such as https://piko.example.com, got \"\(shown)\"")
     }
 
-    private func server(in connect: ForwardConnectConfiguration, isNeeded: Bool) throws(PikoError) -> PinnedServer? {
-        let server: PinnedServer? = tokenServer.withLock { first in
-            if let first { return first }
-            let token: UnverifiedToken = UnverifiedToken(of: connect)
-            if token.isJWT { first = .some(token.server) }
-            return token.server
+    private func firstToken(of connect: ForwardConnectConfiguration) -> String? {
+        firstToken.withLock { first in
+            // An unreadable file is ignored here, because the dial reports it.
+            if first == nil, let text = try? TokenFile.read(connect.tokenFile, otherwise: connect.token) {
+                first = UnverifiedToken(text).isJWT ? text : nil
+            }
+            return first
         }
-        guard server == nil, isNeeded else { return server }
-        throw PikoError(
-            .configuration, "token: expected a readable token that has its server's URL; or use Piko(url:token:)")
     }
 
     private func outboundProxy(for url: ConfiguredURL) throws(PikoError) -> OutboundProxy? {

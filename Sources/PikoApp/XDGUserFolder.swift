@@ -53,64 +53,33 @@ extension SavedLogin {
         XDGUserFolder.configuration.path.map { "\($0)/ca-\(url.host)-\(url.port).pem" }
     }
 
+    /// The path of that copy; empty if there is none. It outlasts `piko logout`.
+    static func savedBundle(of url: ConfiguredURL) -> String {
+        caPath(of: url).flatMap { FileSystem.exists($0) ? $0 : nil } ?? ""
+    }
+
     /// The user's logins, the most recent one first.
     static var all: [SavedLogin] {
-        path.flatMap { FileSystem.contentsIfReadable(of: $0) }.map { parseFile(String(decoding: $0, as: UTF8.self)) }
-            ?? []
+        let bytes: [UInt8] = path.flatMap { FileSystem.contentsIfReadable(of: $0) } ?? []
+        var all: [SavedLogin] = parseFile(String(decoding: bytes, as: UTF8.self))
+        for index in all.indices { all[index].rootCAs = savedBundle(of: all[index].url) }
+        return all
     }
 
     /// The same without saved tokens.
     static var ofSSO: [SavedLogin] { all.filter { $0.port == nil } }
 
-    /// The newest login for this process's server. The first read pins that server, even if the user then logs in to
-    /// another one. After a logout, the command keeps the login that it read last.
-    fileprivate static func current(among all: [SavedLogin]) -> SavedLogin? {
-        first.withLock { first in
-            first = all.first { first == nil || $0.url == first?.url } ?? first
-            return first
+    /// The logins for a port, beginning with that of this process's server. The first read pins that server, even if
+    /// the user then logs in to another one. After a logout, the command keeps the login that it read last.
+    static func current(for port: ServerPortKind) -> [SavedLogin] {
+        let all: [SavedLogin] = Self.all.filter { $0.serves(port) }
+        return first.withLock { first in
+            first = all.first { first?.url.isSame(as: $0.url) ?? true } ?? first
+            return first.map { own in [own] + all.filter { $0 != own } } ?? []
         }
     }
 
     private static let first = Mutex<SavedLogin?>(nil)
-}
-
-extension Loaded {
-    /// Uses the user's login if the command line has no token. The login's server is the default URL, and the login is
-    /// never sent to another server.
-    mutating func applySavedLoginIfNoToken<Connect: ServerConnectionSettings>(
-        for part: WritableKeyPath<Configuration, Connect>
-    ) {
-        let all: [SavedLogin] = SavedLogin.all.filter { $0.serves(Connect.port) }
-        guard let path = SavedLogin.path, let last = SavedLogin.current(among: all),
-            configuration[keyPath: part].token.isEmpty, configuration[keyPath: part].tokenFile.isEmpty
-        else { return }
-
-        let isGiven = setsURL(part)
-        let url = configuration[keyPath: part].url
-        let match: SavedLogin? = SavedLogin.select(from: all, for: url) ?? all.first { url.isSubdomain(of: $0.url) }
-        let own = isGiven ? match ?? last : last
-        // Use the login's URL if the user has given none. A client may also give the URL of an endpoint, which is a
-        // subdomain of the server's URL, and that is replaced too. An agent keeps such a subdomain, because it may be
-        // the address of the upstream port.
-        if !isGiven || Connect.port == .proxy && configuration[keyPath: part].url.isSubdomain(of: own.url) {
-            configuration[keyPath: part].url = Connect.port == .proxy ? own.url : own.agents
-        }
-
-        guard own.mayBeSent(to: configuration[keyPath: part].url) else { return }
-        configuration[keyPath: part].loginFile = path
-        configuration[keyPath: part].tls.trust(own)
-    }
-
-    /// Whether the user has set `connect.url`. It applies the file to a copy with an invalid port, because a comparison
-    /// with the default would miss a file that sets the default URL.
-    func setsURL(_ part: WritableKeyPath<Configuration, some ServerConnectionSettings>) -> Bool {
-        if settings.contains(where: { $0.path == "connect.url" }) { return true }
-
-        var other = configuration
-        other[keyPath: part].url.port = 0
-        readFile(&other)
-        return other[keyPath: part].url.port != 0
-    }
 }
 
 extension StatusConfiguration {
@@ -121,20 +90,6 @@ extension StatusConfiguration {
         let all = SavedLogin.ofSSO
         let own = SavedLogin.select(from: all, for: url)
         token = (own ?? (url.isOnThisMachine ? all.first : nil))?.login ?? ""
-        if let own { tls.trust(own) }
-    }
-}
-
-extension ClientTLSConfiguration {
-    /// Uses the CA bundle that `piko login` saved for a server, unless a CA bundle or a pin is configured already.
-    mutating func trustCA(ofLoginAt url: ConfiguredURL) {
-        guard rootCAs.isEmpty, pin == nil, let path = SavedLogin.caPath(of: url) else { return }
-        if FileSystem.exists(path) { rootCAs = path }
-    }
-
-    /// The same, but the login's pin comes first.
-    mutating func trust(_ login: SavedLogin) {
-        if rootCAs.isEmpty, pin == nil { pin = login.pin }
-        trustCA(ofLoginAt: login.url)
+        if let own, tls.trust == ServerTrust() { tls.trust = own.trust }
     }
 }

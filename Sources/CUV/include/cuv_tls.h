@@ -129,7 +129,7 @@ typedef struct cuv_tls_rejection {
     char names[128];       ///< DNS names and IP addresses, separated by commas
     char expiry[80];       ///< RFC 3339; empty unless the validity period is the reason
     char pin[CUV_TLS_PIN_SIZE];
-    char expected_pins[4 * CUV_TLS_PIN_SIZE];  ///< empty, like `pin`, unless the public key is the reason
+    char expected_pins[4 * CUV_TLS_PIN_SIZE];  ///< empty unless the public key is the reason
     int chain_length;      ///< certificates that the server has sent; 0 if none was rejected
     bool matches_name;
     bool self_signed;

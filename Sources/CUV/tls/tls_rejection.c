@@ -2,6 +2,7 @@
 // Records what a client has received in a handshake that it rejects, because OpenSSL keeps only an error code. A
 // successful handshake allocates nothing here. Loop thread only.
 #include <arpa/inet.h>
+#include <openssl/sha.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
@@ -69,6 +70,20 @@ static bool matches_name(X509 *certificate, const char *expected) {
            X509_check_ip_asc(certificate, address, 0) == 1;
 }
 
+bool tls_write_pin(const X509 *certificate, char out[CUV_TLS_PIN_SIZE]) {
+    static const char prefix[] = "sha256//";
+    unsigned char *key = NULL;
+    unsigned char digest[SHA256_DIGEST_LENGTH];
+    int count = certificate ? i2d_X509_PUBKEY(X509_get_X509_PUBKEY(certificate), &key) : 0;
+    bool is_hashed = count > 0 && SHA256(key, (size_t)count, digest);
+    OPENSSL_free(key);
+    if (!is_hashed) return false;
+
+    memcpy(out, prefix, sizeof prefix);
+    EVP_EncodeBlock((unsigned char *)out + sizeof prefix - 1, digest, sizeof digest);
+    return true;
+}
+
 void tls_record_certificate(X509_STORE_CTX *verification) {
     SSL *ssl = X509_STORE_CTX_get_ex_data(verification, SSL_get_ex_data_X509_STORE_CTX_idx());
     X509 *certificate = X509_STORE_CTX_get0_cert(verification);
@@ -77,6 +92,7 @@ void tls_record_certificate(X509_STORE_CTX *verification) {
     tls_stream *tls = SSL_get_app_data(ssl);
     cuv_tls_rejection *record = begin_record(tls);
     if (!record) return;
+    (void)tls_write_pin(certificate, record->pin);
 
     // Any certificate of the chain may have expired, even the root in this machine's CA bundle.
     bool is_date = cuv_error_cause(CUV_E_CERTIFICATE - X509_STORE_CTX_get_error(verification)) == CUV_CAUSE_DATE;

@@ -8,6 +8,7 @@
 #include "cuv_timer.h"
 #include "tls_context.h"
 
+struct x509_st;
 struct x509_store_ctx_st;
 
 /// Which certificate a server's stream presents.
@@ -72,6 +73,8 @@ void tls_fail(tls_stream *tls, int error);
 
 /// Keeps the first line of `in`, the first bytes from a server, if they are text.
 void tls_record_plain_text(tls_stream *tls);
+/// Writes the pin of a certificate's public key. Returns false if there is none.
+bool tls_write_pin(const struct x509_st *certificate, char out[CUV_TLS_PIN_SIZE]);
 /// Keeps the facts of a server's certificate that has failed verification.
 void tls_record_certificate(struct x509_store_ctx_st *verification);
 

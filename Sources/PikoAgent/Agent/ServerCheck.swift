@@ -18,7 +18,8 @@ public final class ServerCheck: Sendable {
     ///   - checksToken: if false, no token is sent, and a 401 shows that the server was reached.
     ///   - needsProof: a busy or failing server is an obstacle, too, because it may not have verified the token.
     public static func obstacle(
-        to endpoints: [String], with connect: AgentConnectConfiguration, checksToken: Bool, needsProof: Bool = false
+        to endpoints: [String], with connect: AgentConnectConfiguration, names: SettingNameFormatter, checksToken: Bool,
+        needsProof: Bool = false
     ) throws -> String? {
         let tls = try TLSStore(log: .quiet).client(connect.tls, "connect.tls", towards: [connect.url])
         let loop = try EventLoop(name: "check")
@@ -38,7 +39,9 @@ public final class ServerCheck: Sendable {
             check.done.wait()
             guard let failure = check.failure.withLock({ $0 }) else { continue }
             if isObstacle(failure, checksToken: checksToken, needsProof: needsProof) {
-                return "\(endpoint): \(failure.summary)"
+                let hint: String? = failure.hint(
+                    connect.url, .upstream, names, endpoint: endpoint, token: UnverifiedToken(of: connect))
+                return "\(endpoint): \(failure.summary)\(hint.map { "; \($0)" } ?? "")"
             }
         }
         return nil

@@ -26,7 +26,7 @@ final class ForwardControl: EndingControl {
         self.configuration = configuration
         self.shared = shared
         reminder = TokenExpiryReminder(
-            UnverifiedToken(of: configuration.connect), loops: loops, log: shared.log.named("forward"), on: loop)
+            configuration.connect, loops: loops, log: shared.log.named("forward"), on: loop)
         statusServer = StatusServer(shared.status, from: loops, on: loop) {
             $0.status
         } details: { parts in

@@ -154,7 +154,7 @@ public final class ForwardProcess {
         var password: ProxyPassword?
         if new.proxy.listen != nil {
             // The same endpoint at another server is another customer, and a port never leads to another target.
-            guard new.connect.url == configuration.connect.url else {
+            guard new.connect.url.isSame(as: configuration.connect.url) else {
                 throw ConfigurationError("connect.url: expected as before; a proxy needs a restart for another server")
             }
             password = try ProxyPassword(new.proxy)

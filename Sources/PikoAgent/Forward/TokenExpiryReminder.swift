@@ -11,11 +11,13 @@ final class TokenExpiryReminder {
     private static let checkInterval: TimeAmount = .minutes(10)
 
     private let log: Log
+    private let isSaved: Bool
     private var timer: Timer?
     private var next: (expiry: WallTime, warning: WallTime)?
 
-    init(_ token: UnverifiedToken, loops: LoopGroup<ForwardLoop>, log: Log, on loop: EventLoop) {
+    init(_ connect: ForwardConnectConfiguration, loops: LoopGroup<ForwardLoop>, log: Log, on loop: EventLoop) {
         self.log = log
+        isSaved = !connect.loginFile.isEmpty
         timer = Timer(on: loop) { [unowned self] in
             LoopQuery.start(from: loops, to: loop) {
                 $0.status.connect
@@ -23,7 +25,7 @@ final class TokenExpiryReminder {
                 if let connect = settings.first { self?.check(UnverifiedToken(of: connect)) }
             }
         }
-        check(token)
+        check(UnverifiedToken(of: connect))
     }
 
     func stop() { timer = nil }
@@ -40,7 +42,8 @@ final class TokenExpiryReminder {
         next = (expiry, now + .days(1))
         log.warn("token expires soon") {
             $0.add("expires", ISO8601.format(expiry))
-            $0.add("hint", "get a new token with the same name from the server's operator")
+            let save: String = isSaved ? ", and save it with 'piko login --connect.token-file FILE'" : ""
+            $0.add("hint", "get a new token with the same name from the server's operator\(save)")
         }
     }
 }

@@ -54,7 +54,8 @@ struct AgentLine {
         var defaults = Self()
         defaults.configuration.inspect.enabled = StandardDescriptors.hasTerminal
         var loaded = try Loaded.read(
-            arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help)
+            arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help,
+            isInstall: isInstall)
         try loaded.completeConnection(for: \.configuration.connect, keys: keys, isInstall: isInstall)
         return loaded
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// PIKO_CONNECT_URL, PIKO_CONNECT_TOKEN and PIKO_CONNECT_TOKEN_FILE, for containers and other platforms that are
-// configured with environment variables, and the other defaults of `connect`. Main thread.
+// Reads the sources of `connect` for a command (ConnectSources), and applies the choice. The variables PIKO_CONNECT_*
+// are for containers and other platforms that are configured that way. Main thread.
 
 import PikoClient
 import PikoConfig
@@ -22,91 +22,82 @@ private struct ConnectVariable {
 }
 
 extension Loaded {
-    /// How messages name the URL and the pin that a token has set.
-    static var tokenSource: String { "the token" }
-
-    /// Fills in what the flags and the file leave open: from the variables, then the user's login, then the token.
+    /// Fills in what the flags and the file leave open. What a variable or the token sets joins `settings`.
     /// - Parameter isInstall: the result is for a service, which has no login.
-    mutating func completeConnection(
-        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
-        keys: [ConfigurationKey<Configuration>], isInstall: Bool = false
+    mutating func completeConnection<Connect: ServerConnectionSettings>(
+        for part: WritableKeyPath<Configuration, Connect>, keys: [ConfigurationKey<Configuration>],
+        isInstall: Bool = false
     ) throws {
-        try applyConnectVariables(for: part, keys: keys, isInstall: isInstall)
-        applySavedLoginIfNoToken(for: part)
-        let connect = configuration[keyPath: part]
-        if isInstall, !connect.loginFile.isEmpty, UnverifiedToken(of: connect).isJWT {
+        let connect: Connect = configuration[keyPath: part]
+        let url: ConnectVariable? = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url")
+        let token: ConnectVariable? = ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token")
+        let tokenFile: ConnectVariable? = ConnectVariable("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file")
+
+        var sources: ConnectSources = ConnectSources(port: Connect.port)
+        sources.url = setsURL(part) ? connect.url : nil
+        sources.trust = connect.tls.trust
+        sources.urlVariable = url?.text
+        sources.tokenVariable = token?.text
+        if !connect.token.isEmpty || !connect.tokenFile.isEmpty {
+            // An unreadable file is reported later, with the other files.
+            sources.token = (try? TokenFile.read(connect.tokenFile, otherwise: connect.token)) ?? ""
+        } else if token == nil, let path = tokenFile?.text, isInstall || !isEmptyOptionalSecret(path) {
+            sources.tokenFileVariable = (try? TokenFile.read(path, otherwise: "")) ?? ""
+        }
+
+        let logins: [SavedLogin] = SavedLogin.current(for: Connect.port)
+        sources.logins = isInstall ? [] : logins
+        let choice: ServerChoice = sources.choose()
+        if isInstall, choice.tokenSource == .default,
+            logins.contains(where: { $0.port != nil && (choice.urlSource == .default || $0.mayBeSent(to: choice.url)) })
+        {
             throw CommandExit.failure("--connect.token-file: expected a file; a service cannot use a saved token")
         }
-        applyServerOfToken(for: part)
-    }
 
-    /// Uses the URL and the pin in the token. They join `settings`, so `install` stores them.
-    private mutating func applyServerOfToken(for part: WritableKeyPath<Configuration, some ServerConnectionSettings>) {
-        let old = configuration[keyPath: part]
-        guard let server = UnverifiedToken(of: old).server else { return }
-        let hasURL: Bool = setsURL(part) || !old.loginFile.isEmpty
-        configuration[keyPath: part].adopt(server, hasURL: hasURL)
-
-        var taken: [FlagSetting] = hasURL ? [] : [FlagSetting("connect.url", server.url.description)]
-        if configuration[keyPath: part].tls.pin != old.tls.pin {
-            taken.append(FlagSetting("connect.tls.pin", server.pin.description))
-        }
-        settings += taken
-        for setting in taken { variables[setting.path] = Self.tokenSource }
-    }
-
-    /// The values join `settings`, too.
-    private mutating func applyConnectVariables(
-        for part: WritableKeyPath<Configuration, some ServerConnectionSettings>,
-        keys: [ConfigurationKey<Configuration>], isInstall: Bool
-    ) throws {
-        let connect = configuration[keyPath: part]
-        let token: ConnectVariable? =
-            ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token")
-            ?? ConnectVariable("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file")
-        // The file or a flag may have taken its token from the variable.
-        let isUnused: Bool = !file.expandEnv && token?.text != connect.token && token?.text != connect.tokenFile
-        if let url = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url") {
-            if setsURL(part) {
-                // The token belongs to the variable's server, and no other server may get it.
-                var other = self
-                guard (try? other.apply(url, keys: keys)) != nil, other.configuration[keyPath: part].url == connect.url
-                else {
-                    guard let token, isUnused else { return }
-                    ignoredToken = "\(token.name) is ignored, because \(url.name) names another server"
-                    return
-                }
+        if choice.urlSource == .variable, let url { try apply(url, keys: keys) }
+        if let variable = token ?? tokenFile {
+            if [.variable, .tokenFileVariable].contains(choice.tokenSource) {
+                try apply(variable, keys: keys)
             } else {
-                try apply(url, keys: keys)
+                ignoredToken = reason(toIgnore: variable, choice, connect).map { "\(variable.name) is ignored, \($0)" }
             }
         }
-
-        guard let token else { return }
-        guard connect.token.isEmpty, connect.tokenFile.isEmpty else {
-            let setting: String = names[connect.token.isEmpty ? "connect.token_file" : "connect.token"]
-            if isUnused { ignoredToken = "\(token.name) is ignored, because \(setting) is set" }
-            return
+        if choice.urlSource == .token {
+            settings.append(FlagSetting("connect.url", choice.url.description))
+            variables["connect.url"] = "the token"
         }
+        if choice.tokenSource == .login { configuration[keyPath: part].loginFile = SavedLogin.path ?? "" }
+        configuration[keyPath: part].apply(choice)
+        connection = (sources, choice)
+    }
 
-        if token.path == "connect.token_file", !isInstall {
-            // The configuration file may have read it as an optional secret.
-            let bytes: [UInt8]? = FileSystem.contentsIfReadable(of: token.text)
-            if file.expandEnv, let bytes, String(decoding: bytes, as: UTF8.self).trimmed.isEmpty { return }
+    /// Whether the configuration file may have read this file as an optional secret.
+    private func isEmptyOptionalSecret(_ path: String) -> Bool {
+        guard file.expandEnv, let bytes = FileSystem.contentsIfReadable(of: path) else { return false }
+        return String(decoding: bytes, as: UTF8.self).trimmed.isEmpty
+    }
 
-            // The token may name its server, and a login for another one must not replace it.
-            var withToken = self
-            try withToken.apply(token, keys: keys)
-            withToken.applyServerOfToken(for: part)
-            var other = self
-            other.settings = withToken.settings
-            other.configuration[keyPath: part].url = withToken.configuration[keyPath: part].url
-            other.applySavedLoginIfNoToken(for: part)
-            guard other.configuration[keyPath: part].loginFile.isEmpty else {
-                ignoredToken = "\(token.name) is ignored, because 'piko login' has saved a login for this server"
-                return
-            }
+    private func reason(
+        toIgnore variable: ConnectVariable, _ choice: ServerChoice, _ connect: some ServerConnectionSettings
+    ) -> String? {
+        if choice.tokenSource == .login, !choice.ignoresVariables {
+            return "because 'piko login' has saved a login for this server"
         }
-        try apply(token, keys: keys)
+        // The file or a flag may have taken its token from the variable.
+        guard !file.expandEnv, variable.text != connect.token, variable.text != connect.tokenFile else { return nil }
+        if choice.ignoresVariables { return "because PIKO_CONNECT_URL names another server" }
+        return "because \(names[connect.token.isEmpty ? "connect.token_file" : "connect.token"]) is set"
+    }
+
+    /// Whether the user has set `connect.url`. It applies the file to a copy with an invalid port, because a comparison
+    /// with the default would miss a file that sets the default URL.
+    private func setsURL(_ part: WritableKeyPath<Configuration, some ServerConnectionSettings>) -> Bool {
+        if settings.contains(where: { $0.path == "connect.url" }) { return true }
+
+        var other: Configuration = configuration
+        other[keyPath: part].url.port = 0
+        readFile(&other)
+        return other[keyPath: part].url.port != 0
     }
 
     private mutating func apply(_ variable: ConnectVariable, keys: [ConfigurationKey<Configuration>]) throws {

@@ -2,6 +2,7 @@
 // Builds a command's configuration: from the defaults, then the configuration file, then the flags. Main thread, before
 // anything starts.
 
+import PikoClient
 import PikoConfig
 import PikoControl
 import PikoCore
@@ -22,6 +23,10 @@ struct Loaded<Configuration> {
     var variables: [String: String] = [:]
     /// Which variable has a token that is not used, and why.
     var ignoredToken: String?
+    /// For an agent or a forward: what its server, token and trust were chosen from, and the result.
+    var connection: (sources: ConnectSources, choice: ServerChoice)?
+    /// Whether `install` was given `--connect.tls.pin ""`.
+    private(set) var dropsSavedPin: Bool = false
     /// What works, but probably not as the user wants.
     var warnings: [ConfigurationWarning] = []
     /// Further lines for the output of `--config.check`.
@@ -41,13 +46,14 @@ struct Loaded<Configuration> {
     ///   - help: printed before the list of flags.
     static func read(
         _ arguments: [String], into defaults: Configuration, flags: [ConfigurationKey<Configuration>],
-        fileKeys: [ConfigurationKey<Configuration>], help: CommandHelp
+        fileKeys: [ConfigurationKey<Configuration>], help: CommandHelp, isInstall: Bool = false
     ) throws -> Loaded {
         var loaded = Loaded(defaults)
         let fileFlags = FileOptions.keys.under("config", \Loaded.file)
         let all = flags.under("", \Loaded.configuration) + fileFlags
         let reader = FlagReader(all)
-        let given = try reader.split(arguments)
+        var given = try reader.split(arguments)
+        loaded.dropsSavedPin = isInstall && given.removeEmptyPin()
         if given.wantsHelp { throw help.page(all, defaults: loaded, isComplete: given.wantsAllFlags) }
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
         try FlagReader(fileFlags).apply(given, to: &loaded)
@@ -64,8 +70,10 @@ struct Loaded<Configuration> {
 
     /// How the user names the settings.
     var names: SettingNameFormatter {
-        SettingNameFormatter(
+        var names: SettingNameFormatter = SettingNameFormatter(
             hasFile: !file.path.isEmpty, flags: settings.map(\.path), variables: variables, ignoredToken: ignoredToken)
+        names.choice = connection?.choice
+        return names
     }
 
     /// Returns the same command line with another configuration.
@@ -76,6 +84,7 @@ struct Loaded<Configuration> {
         other.settings = settings
         other.variables = variables
         other.ignoredToken = ignoredToken
+        other.connection = connection
         other.warnings = warnings
         other.usage = usage
         return other

@@ -5,6 +5,7 @@ import PikoAgent
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoRuntime
 
 struct Forward: Command {
@@ -29,7 +30,8 @@ struct Forward: Command {
     ) throws -> Loaded<ForwardConfiguration> {
         let keys = ForwardConfiguration.keys
         var loaded = try Loaded.read(
-            arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help)
+            arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help,
+            isInstall: isInstall)
         try loaded.completeConnection(for: \.connect, keys: keys, isInstall: isInstall)
         return loaded
     }
@@ -45,6 +47,11 @@ struct Forward: Command {
                 try new.connect.checkReloadKeepsServer(of: current.connect)
             },
             load: load)
+        if let choice = configuration.names.choice, choice.urlSource == .login, !choice.otherLogins.isEmpty,
+            StandardDescriptors.hasTerminal
+        {
+            Console.writeError("piko: connecting to \(choice.url), your newest login; --connect.url selects another\n")
+        }
         throw CommandExit.code(ForwardProcess(configuration: configuration).run())
     }
 }

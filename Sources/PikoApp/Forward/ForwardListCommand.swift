@@ -47,7 +47,9 @@ struct ForwardListCommand: KeyedCommand {
         let format = loaded.configuration.output
         guard format == .table else { throw CommandExit.text(node.printed(as: format)) }
         let table = endpoints.printed(as: .table)
-        throw CommandExit.text("\(title)\n\n\(table == "none" ? "There is no endpoint that you may use." : table)")
+        let others: String = (loaded.names.choice?.otherLogins ?? []).map(\.description).joined(separator: ", ")
+        let heading: String = others.isEmpty ? title : "\(title) With --connect.url, you can also use \(others)."
+        throw CommandExit.text("\(heading)\n\n\(table == "none" ? "There is no endpoint that you may use." : table)")
     }
 
     /// Returns the server's response, its list of endpoints, and a line with the user's subject and expiry.

@@ -26,7 +26,7 @@ extension AgentInstall {
     }
 
     func run(_ arguments: [String]) throws {
-        let loaded = try Self.loadAndValidateConfigurationFile(arguments.isEmpty ? ["--help"] : arguments)
+        var loaded = try Self.loadAndValidateConfigurationFile(arguments.isEmpty ? ["--help"] : arguments)
         var agent = loaded.configuration.configuration
         try agent.takeProxy(from: .process)
         let source = try AgentConfigurationRewriter(path: loaded.file.path)
@@ -35,19 +35,22 @@ extension AgentInstall {
         let inPlace = InstalledService.agents.first { FileSystem.isSameFile($0.file, loaded.file.path) }
         var service = try inPlace ?? Self.serviceToInstall(for: agent.listeners.map(\.endpointID))
         service.writesFiles = DeviceIdentityFile.TokenKind(file: agent.connect.tokenFile) != .ordinary
-        try service.checkTokenKeepsServer(agent.connect, of: loaded)
+        try service.completeTrust(of: &loaded, at: \.configuration.connect)
+        agent.connect.tls = loaded.configuration.configuration.connect.tls
+        agent.connect.tokenPins = loaded.configuration.configuration.connect.tokenPins
 
         try service.install(serving: agent.listeners[0].endpointID, from: inPlace == nil ? .file : .inPlace) { copy in
             let given = loaded.settings + source.settings
             let inherited = service.inheritedSettings(beside: given, of: agent, origin: .file)
             if inPlace == nil {
-                try service.checkConnectionSettingsAreKept(in: given + inherited)
+                try service.checkConnectionSettingsAreKept(in: given + inherited, dropsPin: loaded.dropsSavedPin)
                 try service.checkRestrictionsAreKept(in: source.root.listeners)
-                try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .file)
+                try service.checkConnectionIsKept(by: agent, names: loaded.names, inherited: inherited, origin: .file)
                 try service.inheritDisableAll()
                 try Self.copyDisabledState(from: sourceSwitch, to: SwitchFile(beside: service.file))
             } else {
-                try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .inPlace)
+                try service.checkConnectionIsKept(
+                    by: agent, names: loaded.names, inherited: inherited, origin: .inPlace)
             }
             return source.rewriteForInstallation(overrides: loaded.settings + inherited, copy: copy)
         }

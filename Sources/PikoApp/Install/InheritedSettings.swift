@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: MIT
 // Adds the settings that an installed service needs to reach its server, if the flags omit them: the outbound proxy and
-// the CA bundle. They are written into the service's configuration, because a service does not get the shell's
+// the trust. They are written into the service's configuration, because a service does not get the shell's
 // environment variables, and a later `install` may run without them. Main thread.
 
+import PikoClient
 import PikoConfig
 import PikoCore
 import PikoEngine
@@ -11,8 +12,7 @@ extension InstalledService {
     /// Returns the settings that a newly installed agent inherits from the environment or from its previous
     /// installation. The settings of listeners are not included.
     func inheritedSettings(beside given: [FlagSetting], of agent: AgentConfiguration, origin: Origin) -> [FlagSetting] {
-        var settings = inheritedSettings(
-            beside: given, url: agent.connect.url, proxy: agent.connect.proxyURL, origin: origin)
+        var settings = inheritedSettings(beside: given, proxy: agent.connect.proxyURL, origin: origin)
         if writesFiles, agent.connect.deviceID.isEmpty, let deviceID {
             settings.append(FlagSetting("connect.device_id", deviceID))
         }
@@ -21,44 +21,79 @@ extension InstalledService {
 
     /// Names the installed settings, such as `grace_period`, that no flag repeats. They return to their defaults.
     func printDroppedSettings(beside given: [FlagSetting]) {
-        let known: [String] = given.map(\.path) + ["listeners", "connect.token", "connect.token_file"]
+        let known: [String] = given.map(\.path) + ["listeners", "ports", "connect.token", "connect.token_file"]
         for leaf in stored?.leaves ?? [] where !known.contains(leaf.path) && !leaf.path.hasPrefix("listeners.") {
             print("dropped \(UntrustedText.escaped(leaf.path, for: .terminal)) of the installed service")
         }
     }
 
-    /// Returns the settings that the flags lack, from the environment or else from the installed file.
+    /// Returns the outbound proxy if the flags lack one, from the environment or else from the installed file.
     /// - Parameter proxy: the outbound proxy of the flags or of the environment.
-    func inheritedSettings(
-        beside flags: [FlagSetting], url: ConfiguredURL, proxy: OutboundProxy?, origin: Origin = .flags
-    ) -> [FlagSetting] {
-        // With `--config.path`, nothing is inherited from the installed file, because the new file may omit a CA bundle
-        // on purpose.
-        let connect: YAMLNode? = origin == .flags ? stored?["connect"] : nil
-        func flagValue(_ path: String) -> String? { flags.first { $0.path == path }?.texts.last }
-        func makeInheritedSetting(_ path: String, given: String?, stored: String?, isFile: Bool = false) -> FlagSetting?
-        {
-            guard flagValue(path) == nil, let text = given ?? stored, !text.isEmpty else { return nil }
-            if given == nil { print("kept \(path) of the installed service") }
-            return FlagSetting(path, text, isFile: isFile)
+    func inheritedSettings(beside flags: [FlagSetting], proxy: OutboundProxy?, origin: Origin = .flags) -> [FlagSetting]
+    {
+        let path: String = "connect.proxy_url"
+        let installed: String = origin == .flags ? storedText(at: path) : ""
+        guard !flags.contains(where: { $0.path == path }), proxy != nil || !installed.isEmpty else { return [] }
+        if proxy == nil { print("kept \(path) of the installed service") }
+        return [FlagSetting(path, proxy?.text ?? installed)]
+    }
+
+    func storedText(at path: String) -> String { stored?.value(at: path)?.text ?? "" }
+
+    /// Chooses the trust again, now that the installed service is known, and adds it to the settings.
+    /// - Throws: if the token alone would move the service to another URL, or make it trust another key.
+    func completeTrust<Configuration>(
+        of loaded: inout Loaded<Configuration>, at part: WritableKeyPath<Configuration, some ServerConnectionSettings>
+    ) throws {
+        guard var (sources, choice) = loaded.connection else { return }
+        let hasNoOwnTrust: Bool = choice.trustSource == .default
+        let saved: ServerTrust = ServerTrust(
+            pin: loaded.dropsSavedPin ? nil : KeyPins(storedText(at: "connect.tls.pin")),
+            rootCAs: storedText(at: "connect.tls.root_cas"))
+
+        if exists, !FileSystem.isSameFile(file, loaded.file.path) {
+            let usual: ConfiguredURL = ConnectSources(port: role == "agent" ? .upstream : .proxy).choose().url
+            let url: ConfiguredURL =
+                ConfiguredURL(server: storedText(at: "connect.url"), usualPort: usual.port) ?? usual
+            // A file may omit a CA bundle on purpose, so it inherits only the further pins beside its token's.
+            let inherited: ServerTrust = ServerTrust(pin: choice.trustSource == .token ? saved.pin : nil)
+            sources.replaced = (url, loaded.file.path.isEmpty ? saved : inherited)
+            choice = sources.choose()
+
+            let isNewKey: Bool =
+                choice.trustSource == .token && !loaded.dropsSavedPin && (saved.pin != nil || saved.rootCAs.isEmpty)
+            if url.isSame(as: choice.url) ? isNewKey : choice.urlSource == .token {
+                let keep: String = " To keep the installed one, pass \(Self.flags(for: url, pin: saved.pin))."
+                throw CommandExit.failure(
+                    "nothing was changed, because the token is for another server or key than \(file)."
+                        + "\(saved.pin == nil && url.isSame(as: choice.url) ? "" : keep) To move the service, "
+                        + "add \(Self.flags(for: choice.url, pin: choice.trust.pin))")
+            }
         }
 
-        var settings = [
-            makeInheritedSetting("connect.proxy_url", given: proxy?.text, stored: connect?["proxy_url"]?.text)
+        // The variable replaces the system's CAs, which a pinned connection does not use. As in OpenSSL, an unreadable
+        // file is ignored.
+        let bundle: String? = Environment["SSL_CERT_FILE"]
+        if hasNoOwnTrust, choice.trust.pin == nil, let bundle, FileSystem.isReadable(bundle) {
+            choice.trust.rootCAs = bundle
+            choice.trustSource = .variable
+        }
+        guard choice.trustSource != .user, choice.url.scheme == .https else { return }
+
+        loaded.configuration[keyPath: part].apply(choice)
+        loaded.connection = (sources, choice)
+        let settings: [FlagSetting] = [
+            FlagSetting("connect.tls.pin", choice.trust.pin?.description ?? ""),
+            FlagSetting("connect.tls.root_cas", choice.trust.rootCAs, isFile: true),
         ]
-        if url.scheme == .https {
-            // An unreadable SSL_CERT_FILE is ignored, as in OpenSSL. The installed CA bundle and pin are kept only if
-            // the URL is the same.
-            let last = connect?["url"]?.text == flagValue("connect.url") ? connect?["tls"] : nil
-            let pin: String? = flagValue("connect.tls.root_cas") == nil ? last?["pin"]?.text : nil
-            settings.append(makeInheritedSetting("connect.tls.pin", given: nil, stored: pin))
-
-            // The variable replaces the system's CAs, which a pinned connection does not use.
-            let isPinned: Bool = (flagValue("connect.tls.pin") ?? pin) != nil
-            let bundle = Environment["SSL_CERT_FILE"].flatMap { FileSystem.isReadable($0) && !isPinned ? $0 : nil }
-            let stored: String? = last?["root_cas"]?.text
-            settings.append(makeInheritedSetting("connect.tls.root_cas", given: bundle, stored: stored, isFile: true))
+        for setting in settings where setting.texts != [""] {
+            if choice.trustSource == .replaced { print("kept \(setting.path) of the installed service") }
+            loaded.settings.append(setting)
         }
-        return settings.compactMap { $0 }
+    }
+
+    private static func flags(for url: ConfiguredURL, pin: KeyPins?) -> String {
+        "--connect.url \(UntrustedText.escaped(url.description, for: .command))"
+            + (pin.map { " --connect.tls.pin '\($0)'" } ?? "")
     }
 }

@@ -29,7 +29,7 @@ struct AgentInstall: KeyedCommand {
                 the listener's restrictions, such as allow_requests, unless a flag replaces them.
                 """,
             usual: AgentLine.usualFlags(kind))
-        let loaded = try AgentLine.one(kind) {
+        var loaded = try AgentLine.one(kind) {
             try AgentLine.load(arguments, flags: flags, help: help, isInstall: true)
         } name: { address, agent in
             try InstalledService.checkAddressNotInstalled(address)
@@ -38,28 +38,29 @@ struct AgentInstall: KeyedCommand {
         try loaded.configuration.configuration.check()
         try NamedFiles.check(loaded.configuration.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
-        var agent = loaded.configuration.configuration
-        try agent.takeProxy(from: .process)
-        var settings = try loaded.installable(alternative: "run 'piko agent install --config.path FILE'")
+        _ = try loaded.installable(alternative: "run 'piko agent install --config.path FILE'")
         let listener = loaded.configuration.listener
         let listenerPaths = Set(flags.map(\.path))
+        let tokenFile: String = loaded.configuration.configuration.connect.tokenFile
         // The agent of a device writes its own token into the folder.
-        let isDevice = DeviceIdentityFile.TokenKind(file: agent.connect.tokenFile) != .ordinary
+        let isDevice = DeviceIdentityFile.TokenKind(file: tokenFile) != .ordinary
         let service = InstalledService(role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice)
         // A second service would serve the endpoint without the restrictions of the first.
         let owner = InstalledService.agents.first { $0.hasListener(for: listener.endpointID) }
         if let owner, !service.hasListener(for: listener.endpointID) {
             throw CommandExit.failure("\(owner.file) has the listener \(listener.endpointID) already; change it there")
         }
-        try service.checkTokenKeepsServer(agent.connect, of: loaded)
-        let inherited = service.inheritedSettings(beside: settings, of: agent, origin: .flags)
-        settings += inherited
+        try service.completeTrust(of: &loaded, at: \.configuration.connect)
+        var agent = loaded.configuration.configuration
+        try agent.takeProxy(from: .process)
+        let inherited = service.inheritedSettings(beside: loaded.settings, of: agent, origin: .flags)
+        let settings: [FlagSetting] = loaded.settings + inherited
         try service.install(serving: listener.endpointID) { copy in
             let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
                 .adding("endpoint_id", .text(listener.endpointID)).adding("addr", .text(listener.addr))
                 .adding("protocol", .text(kind.rawValue))
             let listeners = try service.listeners(updatedWith: own, supportedKeys: listenerPaths)
-            try service.checkConnectionIsKept(by: agent, inherited: inherited, origin: .flags)
+            try service.checkConnectionIsKept(by: agent, names: loaded.names, inherited: inherited, origin: .flags)
             try service.inheritDisableAll()
             service.printDroppedSettings(beside: settings)
             return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
@@ -105,18 +106,19 @@ struct ForwardInstall: KeyedCommand {
                 Your flags are saved in /etc/piko/forward-ENDPOINT.yaml. Needs root.
                 """,
             usual: Forward.usualFlags)
-        let loaded = try ForwardTCP.load(arguments, help, isInstall: true)
+        var loaded = try ForwardTCP.load(arguments, help, isInstall: true)
         guard loaded.configuration.ports.count == 1, loaded.configuration.command == nil else {
             throw CommandExit.failure("expected one port for a service; usage: piko \(help.usage)")
         }
         try NamedFiles.check(loaded.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
-        var settings = try loaded.installable()
+        _ = try loaded.installable()
         let (port, connect) = (loaded.configuration.ports[0], loaded.configuration.connect)
         let service = InstalledService(role: "forward", name: port.endpointID)
-        try service.checkTokenKeepsServer(connect, of: loaded)
-        settings += service.inheritedSettings(beside: settings, url: connect.url, proxy: connect.proxyURL)
+        try service.completeTrust(of: &loaded, at: \.connect)
+        let settings = loaded.settings + service.inheritedSettings(beside: loaded.settings, proxy: connect.proxyURL)
         try service.install { copy in
+            service.printDroppedSettings(beside: settings)
             let own = YAMLNode.mapping(settings.filter { $0.path == "to" })
                 .adding("addr", .text(port.addr)).adding("endpoint_id", .text(port.endpointID))
             return YAMLNode.mapping(settings.filter { $0.path != "to" }.map(copy))

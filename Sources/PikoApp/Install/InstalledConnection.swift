@@ -12,13 +12,12 @@ extension InstalledService {
 
     /// Throws if the agent would lose an endpoint that it has a tunnel for. Call it before anything is changed.
     /// - Parameter inherited: the settings that the service gets beside those of `agent`.
-    func checkConnectionIsKept(by agent: AgentConfiguration, inherited: [FlagSetting], origin: Origin) throws {
+    func checkConnectionIsKept(
+        by agent: AgentConfiguration, names: SettingNameFormatter, inherited: [FlagSetting], origin: Origin
+    ) throws {
         var connect: AgentConnectConfiguration = agent.connect
-        connect.loginFile = ""  // a service has no login
-        for setting in inherited {
-            if setting.path == "connect.proxy_url" { connect.proxyURL = OutboundProxy(setting.texts.last ?? "") }
-            if setting.path == "connect.tls.root_cas" { connect.tls.rootCAs = setting.texts.last ?? "" }
-            if setting.path == "connect.tls.pin" { connect.tls.pin = KeyPins(setting.texts.last ?? "") }
+        for setting in inherited where setting.path == "connect.proxy_url" {
+            connect.proxyURL = OutboundProxy(setting.texts.last ?? "")
         }
         guard exists, origin == .inPlace || mayChange(to: connect) else { return }
 
@@ -35,34 +34,12 @@ extension InstalledService {
         // A dial with a device's token would count as that device's own.
         let obstacle: String? =
             try unreadableFile(in: connect).map { "the user piko cannot read \($0)" }
-            ?? ServerCheck.obstacle(to: endpoints, with: connect, checksToken: !writesFiles)
+            ?? ServerCheck.obstacle(to: endpoints, with: connect, names: names, checksToken: !writesFiles)
         guard let obstacle else { return }
         throw CommandExit.failure(
             "nothing was changed, because the new settings get no tunnel from \(connect.url): "
                 + "\(UntrustedText.escaped(obstacle, for: .terminal)). "
                 + "To install them anyway, first run 'systemctl stop \(unit)', but not through its own tunnel")
-    }
-
-    /// Throws if a token alone would move the service to another URL, or make it trust another key.
-    func checkTokenKeepsServer<Configuration>(_ new: some ServerConnectionSettings, of loaded: Loaded<Configuration>)
-        throws
-    {
-        func isOfToken(_ path: String) -> Bool { loaded.variables[path] == Loaded<Configuration>.tokenSource }
-        func text(_ path: String) -> String { stored?.value(at: path)?.text ?? "" }
-        guard exists, !FileSystem.isSameFile(file, loaded.file.path) else { return }
-
-        if ConfiguredURL(server: text("connect.url"), usualPort: 0)?.isSame(as: new.url) == true {
-            // An installed CA bundle stays in use.
-            guard isOfToken("connect.tls.pin"), let pin = new.tls.pin, text("connect.tls.root_cas").isEmpty,
-                KeyPins(text("connect.tls.pin"))?.includes(pin) != true
-            else { return }
-        } else if !isOfToken("connect.url") {
-            return
-        }
-        let pin: String = new.tls.pin.map { " --connect.tls.pin '\($0)'" } ?? ""
-        throw CommandExit.failure(
-            "nothing was changed, because the token is for another server or key than \(file). To move the service, "
-                + "add --connect.url \(UntrustedText.escaped(new.url.description, for: .command))\(pin)")
     }
 
     /// Files in /etc are not copied, so they keep their permissions.
@@ -88,7 +65,7 @@ extension InstalledService {
                 || FileSystem.contentsIfReadable(of: text(path)) != FileSystem.contentsIfReadable(of: file)
         }
 
-        return (ConfiguredURL(text("url")) ?? AgentConnectConfiguration().url) != new.url
+        return !new.url.isSame(as: ConfiguredURL(text("url")) ?? AgentConnectConfiguration().url)
             || text("token") != new.token || text("tenant_id") != new.tenantID
             || OutboundProxy(text("proxy_url"))?.text != new.proxyURL?.text
             || KeyPins(text("tls.pin")) != new.tls.pin

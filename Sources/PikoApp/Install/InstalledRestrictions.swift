@@ -61,11 +61,12 @@ extension InstalledService {
     }
 
     /// Throws if a new file and its overrides lack the installed proxy or CA bundle.
-    func checkConnectionSettingsAreKept(in settings: [FlagSetting]) throws {
-        let paths: [String] = ["connect.proxy_url", "connect.tls.root_cas", "connect.tls.pin"]
+    func checkConnectionSettingsAreKept(in settings: [FlagSetting], dropsPin: Bool) throws {
+        let paths: [String] = ["connect.proxy_url", "connect.tls.root_cas"] + (dropsPin ? [] : ["connect.tls.pin"])
         for path in paths where !settings.contains(where: { $0.path == path }) {
             guard let text = stored?.value(at: path)?.text, !text.isEmpty else { continue }
-            throw CommandExit.failure("\(path): expected a value, as in the installed service; \(adviceToLift)")
+            let advice: String = path == "connect.tls.pin" ? "to drop it, add --connect.tls.pin \"\"" : adviceToLift
+            throw CommandExit.failure("\(path): expected a value, as in the installed service; \(advice)")
         }
     }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The commands `piko login` and `piko logout`. Main thread; they block until the user and the server have responded.
 
+import PikoClient
 import PikoConfig
 import PikoControl
 import PikoCore
@@ -22,6 +23,7 @@ struct LoginCommand: KeyedCommand {
 
             With --connect.token-file, tries that token and saves it instead: a client's token for
             'piko forward', an agent's for 'piko agent'. URL is needed unless the token has it.
+            A pin or a CA bundle that was saved for the URL stays; --connect.tls.pin "" drops the pin.
             """,
         examples: [
             .init("your account", "login https://piko.example.com"),
@@ -40,19 +42,23 @@ struct LoginCommand: KeyedCommand {
         var configuration = ForwardConfiguration()
         let tokenKey = ForwardConfiguration.keys.filter { $0.path == "connect.token_file" }
             .map { $0.with(.works, "File with a token to save, instead of using SSO.") }
-        let rest = try Self.parseConnectionFlags(arguments, into: &configuration, help: Self.help, adding: tokenKey)
+        let (rest, dropsPin) = try Self.parseConnectionFlags(
+            arguments, into: &configuration, help: Self.help, adding: tokenKey)
         if rest.count > 1 { throw CommandExit.failure("unexpected argument: \(ShownText.value(rest[1]))") }
+        let givenURL: ConfiguredURL? = try rest.first.map(Self.parseServerURL)
         if !configuration.connect.tokenFile.isEmpty {
-            throw CommandExit.text(try TokenLogin.run(configuration, url: rest.first.map(Self.parseServerURL)))
+            throw CommandExit.text(try TokenLogin.run(configuration, url: givenURL, dropsPin: dropsPin))
         }
-        guard let url = try rest.first.map(Self.parseServerURL) ?? SavedLogin.ofSSO.first?.url else {
-            throw CommandExit.failure("missing argument: URL; usage: piko \(Self.help.usage)")
+        guard let url = givenURL ?? SavedLogin.ofSSO.first?.url else {
+            let renewal: String? = SavedLogin.all.first.map {
+                "your login at \($0.url) is a token: to replace it, run 'piko login --connect.token-file FILE'"
+            }
+            throw CommandExit.failure("missing argument: URL; \(renewal ?? "usage: piko \(Self.help.usage)")")
         }
 
-        configuration.connect.url = url
         let givenCA = configuration.connect.tls.rootCAs
-        if let last = SavedLogin.all.first(where: { $0.url == url }) { configuration.connect.tls.trust(last) }
-        configuration.connect.tls.trustCA(ofLoginAt: url)
+        let choice: ServerChoice = Self.sources(for: configuration.connect, at: url, dropsPin: dropsPin).choose()
+        configuration.connect.apply(choice)
         try configuration.check()
         try configuration.takeProxy(from: .process)
         let path: String = try Self.prepareFile()
@@ -60,10 +66,14 @@ struct LoginCommand: KeyedCommand {
         do {
             let login = try CommandLineLogin(at: configuration.connect)
             let result = try Self.runBrowserFlow(of: login)
-            try Self.save(result.kept, pin: configuration.connect.tls.pin, bundle: givenCA, to: path)
+            let replaced: String = try Self.save(result.kept, trust: configuration.connect.tls.trust, to: path)
             let hours = (result.end.unixSeconds - WallTime.now.unixSeconds) / 3600
-            throw CommandExit.text("Logged in as \(result.account) for the next \(Int(hours.rounded())) hours.")
+            throw CommandExit.text(
+                "Logged in as \(result.account) for the next \(Int(hours.rounded())) hours.\(replaced)")
         } catch let error as HTTPClientError {
+            if choice.trustSource == .replaced, error.dial?.transportError?.cause == .otherKey {
+                throw CommandExit.failure("\(url): \(error.reason); to drop the saved pin, add --connect.tls.pin \"\"")
+            }
             let kept = configuration.connect.tls.rootCAs
             let other = kept == givenCA ? "" : ", or delete the remembered one, \(kept)"
             let hint = error.isUntrusted ? "; set --connect.tls.root-cas to the CA of the server\(other)" : ""
@@ -82,30 +92,52 @@ struct LoginCommand: KeyedCommand {
         return path
     }
 
-    /// - Parameter bundle: the CA bundle that the user has given; empty if there is none.
-    static func save(_ login: SavedLogin, pin: KeyPins?, bundle: String, to path: String) throws {
-        if !bundle.isEmpty, let copy = SavedLogin.caPath(of: login.url) {
-            try CommandLineLogin.save(try InputFile.read(bundle), to: copy)
-        }
-        var login: SavedLogin = login
-        login.pin = pin
-        try CommandLineLogin.save(login.upserted(to: SavedLogin.all), to: path)
+    /// The sources of a new login, including the trust that an earlier one has saved for its URL.
+    static func sources(for connect: ForwardConnectConfiguration, at url: ConfiguredURL, dropsPin: Bool)
+        -> ConnectSources
+    {
+        let last: SavedLogin? = SavedLogin.all.first { $0.url.isSame(as: url) }
+        let saved: ServerTrust = last?.trust ?? ServerTrust(rootCAs: SavedLogin.savedBundle(of: url))
+
+        var sources: ConnectSources = ConnectSources(port: .proxy)
+        sources.url = url
+        sources.token = connect.token
+        sources.trust = connect.tls.trust
+        sources.replaced = (url, dropsPin ? ServerTrust(rootCAs: saved.rootCAs) : saved)
+        return sources
     }
 
-    /// Returns the arguments that are not flags.
+    /// Returns a line for each saved token that the login has replaced, each after a line break.
+    static func save(_ login: SavedLogin, trust: ServerTrust, to path: String) throws -> String {
+        if !trust.rootCAs.isEmpty, let copy = SavedLogin.caPath(of: login.url), copy != trust.rootCAs {
+            try CommandLineLogin.save(try InputFile.read(trust.rootCAs), to: copy)
+        }
+        var login: SavedLogin = login
+        login.pin = trust.pin
+        let old: [SavedLogin] = SavedLogin.all
+        let new: [SavedLogin] = login.upserted(to: old)
+        try CommandLineLogin.save(new, to: path)
+
+        let replaced: [SavedLogin] = old.filter { $0.port != nil && $0.login != login.login && !new.contains($0) }
+        return replaced.map { "\n" + UnverifiedToken($0.login).replacementText(by: UnverifiedToken(login.login)) }
+            .joined()
+    }
+
+    /// Returns the arguments that are not flags, and whether `--connect.tls.pin` is empty.
     static func parseConnectionFlags(
         _ arguments: [String], into configuration: inout ForwardConfiguration, help: CommandHelp,
         adding others: [ConfigurationKey<ForwardConfiguration>] = []
     ) throws
-        -> [String]
+        -> (rest: [String], dropsPin: Bool)
     {
         let keys = others + keys
         let reader = FlagReader(keys)
-        let given = try reader.split(arguments)
+        var given = try reader.split(arguments)
+        let dropsPin: Bool = given.removeEmptyPin()
         if given.wantsHelp { throw help.page(keys, defaults: configuration) }
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
         try reader.apply(given, to: &configuration)
-        return given.rest
+        return (given.rest, dropsPin)
     }
 
     private static func parseServerURL(_ text: String) throws -> ConfiguredURL {
@@ -113,6 +145,9 @@ struct LoginCommand: KeyedCommand {
         if text.hasSuffix(".token") {
             let shown: String = ShownText.value(text)
             throw CommandExit.failure("URL: got a file name; did you mean --connect.token-file \(shown)?")
+        }
+        if UnverifiedToken(text).isJWT {
+            throw CommandExit.failure("URL: got a token; save it in a file, and use --connect.token-file FILE")
         }
         // A host name without a scheme gets https, because browsers store the login cookie over plain HTTP only for
         // localhost.
@@ -148,7 +183,7 @@ struct LogoutCommand: KeyedCommand {
             about: "Logs you out of all servers, also on other machines and in browsers. Deletes saved tokens.")
 
         var configuration = ForwardConfiguration()
-        let rest = try LoginCommand.parseConnectionFlags(arguments, into: &configuration, help: help)
+        let rest = try LoginCommand.parseConnectionFlags(arguments, into: &configuration, help: help).rest
         if let extra = rest.first { throw CommandExit.failure("unexpected argument: \(ShownText.value(extra))") }
 
         let all = SavedLogin.all
@@ -163,7 +198,7 @@ struct LogoutCommand: KeyedCommand {
             configuration.connect.url = login.url
             // The headers are the secrets of one ingress, so only the server of the last login gets them.
             if login != all[0] { configuration.connect.headers = ConnectHeaders() }
-            configuration.connect.tls.trust(login)
+            if configuration.connect.tls.trust == ServerTrust() { configuration.connect.tls.trust = login.trust }
             try configuration.check()
             try configuration.takeProxy(from: .process)
             do {

@@ -10,7 +10,7 @@ import PikoRuntime
 enum TokenLogin {
     /// Returns the message for the user.
     /// - Parameter url: nil for the token's own. The last login's server is no default: it may be another company's.
-    static func run(_ configuration: ForwardConfiguration, url: ConfiguredURL?) throws -> String {
+    static func run(_ configuration: ForwardConfiguration, url: ConfiguredURL?, dropsPin: Bool) throws -> String {
         var forward: ForwardConfiguration = configuration
         forward.connect.token = try TokenFile.read(forward.connect.tokenFile, otherwise: "")
         forward.connect.tokenFile = ""
@@ -19,34 +19,59 @@ enum TokenLogin {
             throw CommandExit.failure("--connect.token-file: expected a token of a client or of a single agent")
         }
         guard let url = url ?? token.server?.url else {
-            throw CommandExit.failure("missing argument: URL; the token does not name its server, or is cut off")
+            let last: String = SavedLogin.all.first.map { ". Your last login was at \($0.url)" } ?? ""
+            throw CommandExit.failure("missing argument: URL; the token does not name its server, or is cut off\(last)")
         }
 
-        forward.connect.url = url
-        if let server = token.server { forward.connect.adopt(server, hasURL: true) }
-        forward.connect.tls.trustCA(ofLoginAt: url)
+        var sources: ConnectSources = LoginCommand.sources(for: forward.connect, at: url, dropsPin: dropsPin)
+        let saved: ServerChoice = sources.choose()
+        sources.replaced = nil
+        let own: ServerChoice = sources.choose()
+        guard own.trustSource == .token, saved.trust.pin == nil else { return try save(token, with: forward, saved) }
+
+        // The token's pin comes before a saved CA bundle, so that the login can follow a new key. The bundle may be
+        // that of a proxy that inspects TLS, but also trust a leaked key, so only a token for the same key falls back.
+        do {
+            return try save(token, with: forward, own)
+        } catch {
+            guard SavedLogin.all.contains(where: { $0.pin == nil && UnverifiedToken($0.login).server == token.server }),
+                let text = try? save(token, with: forward, saved)
+            else { throw error }
+            return text
+        }
+    }
+
+    /// Tries the token, and saves it if it works.
+    private static func save(_ token: UnverifiedToken, with configuration: ForwardConfiguration, _ choice: ServerChoice)
+        throws -> String
+    {
+        var forward: ForwardConfiguration = configuration
+        forward.connect.apply(choice)
         try forward.check()
         try forward.takeProxy(from: .process)
         let path: String = try LoginCommand.prepareFile()
 
         let connect: ForwardConnectConfiguration = forward.connect
         let isForAgent: Bool = token.intendedPort == .upstream
-        let names: SettingNameFormatter = SettingNameFormatter(hasFile: false, variables: ["connect.url": "URL"])
+        var names: SettingNameFormatter = SettingNameFormatter(hasFile: false, variables: ["connect.url": "URL"])
+        names.choice = choice
         let title: String =
-            try isForAgent ? tryAgent(token, with: connect) : ForwardListCommand.fetch(connect, names: names).title
+            try isForAgent
+            ? tryAgent(token, with: connect, names: names) : ForwardListCommand.fetch(connect, names: names).title
 
-        var login: SavedLogin = SavedLogin(url: url, agents: url, login: connect.token)
+        var login: SavedLogin = SavedLogin(url: choice.url, agents: choice.url, login: connect.token)
         login.port = isForAgent ? .upstream : .proxy
+        let use: String = isForAgent ? "'piko agent'. 'piko forward' needs a client's token" : "'piko forward'"
         do {
-            try LoginCommand.save(login, pin: connect.tls.pin, bundle: configuration.connect.tls.rootCAs, to: path)
+            return "\(title)\nSaved the token for \(use).\(try LoginCommand.save(login, trust: choice.trust, to: path))"
         } catch let error as HTTPClientError {
             throw CommandExit.failure(error.reason)
         }
-        let use: String = isForAgent ? "'piko agent'. 'piko forward' needs a client's token" : "'piko forward'"
-        return "\(title)\nSaved the token for \(use)."
     }
 
-    private static func tryAgent(_ token: UnverifiedToken, with connect: ForwardConnectConfiguration) throws -> String {
+    private static func tryAgent(
+        _ token: UnverifiedToken, with connect: ForwardConnectConfiguration, names: SettingNameFormatter
+    ) throws -> String {
         var agent: AgentConnectConfiguration = AgentConnectConfiguration()
         agent.url = connect.url
         agent.token = connect.token
@@ -55,7 +80,9 @@ enum TokenLogin {
         agent.tls = connect.tls
 
         let endpoint: String = (token.endpoints?.first ?? "*").replacing("*", with: EndpointName.random())
-        if let obstacle = try ServerCheck.obstacle(to: [endpoint], with: agent, checksToken: true, needsProof: true) {
+        let obstacle: String? = try ServerCheck.obstacle(
+            to: [endpoint], with: agent, names: names, checksToken: true, needsProof: true)
+        if let obstacle {
             throw CommandExit.failure("\(connect.url): \(UntrustedText.escaped(obstacle, for: .terminal))")
         }
         let expiry: String = token.expiry.map { "expires at \(ISO8601.format($0))" } ?? "does not expire"

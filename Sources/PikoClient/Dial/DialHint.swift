@@ -57,13 +57,7 @@ extension DialFailure {
         if let advice = refusal?.tokenHint { return advice }
 
         let fault: TokenFault? = refusal?.reason.tokenFault
-        let cause: EngineError.Cause? = transportError?.cause
-        let mayBeOtherServer: Bool = fault == .invalid || cause == .authority || cause == .notTLS
-        if mayBeOtherServer, let own = token().server, !own.url.isSame(as: url) {
-            return "the token is for the server at \(own.url): leave \(names["connect.url"]) out to connect there"
-        }
-        // Such a token has lost the URL of its server, which leaves the default.
-        if cause == .refused, url.isOnThisMachine, token().isTruncated { return UnverifiedToken.truncationHint }
+        if let text = hint.textOfWrongServer(self, token: token) { return text }
 
         let text: String? =
             if let fault { hint.text(fault, token: token(), endpoint: endpoint) } else { hint.text(self) }
@@ -115,6 +109,50 @@ private struct DialHint {
         return "if the server has a domain, use https://DOMAIN without a port; otherwise \(advice)"
     }
 
+    /// For a URL that does not lead to the token's server, or leads there by another address.
+    func textOfWrongServer(_ failure: DialFailure, token: () -> UnverifiedToken) -> String? {
+        let cause: EngineError.Cause? = failure.transportError?.cause
+        let reason: Refusal.Reason? = failure.refusal?.reason
+        let isInvalid: Bool = reason?.tokenFault == .invalid
+        let isWrongPort: Bool =
+            [.portForAgents, .proxy(.portForClients), .proxy(.notFound), .speaksTLS].contains(reason)
+        let isOfAddress: Bool = [.authority, .otherName, .notTLS, .refused].contains(cause)
+        guard isInvalid || isWrongPort || isOfAddress else { return nil }
+
+        let token: UnverifiedToken = token()
+        guard let own = token.server else {
+            // Such a token has no URL, which leaves the default.
+            let isDefault: Bool = names.choice?.urlSource == .default && !token.isJWT
+            guard cause == .refused, url.isOnThisMachine, isDefault || token.isTruncated || token.isFileName else {
+                return nil
+            }
+            return token.hintForInvalid(at: port, fileSetting: names["connect.token_file"])
+        }
+        guard !own.url.isSame(as: url) else { return nil }
+
+        let fact: String = "the token is for the server at \(own.url)"
+        let goThere: String = "leave \(connectURL) out to connect there"
+        let isSameHost: Bool = own.url.host == url.host.lowercased()
+        if let pin = facts.certificate?.pin, own.pin.includes(pin) {
+            return "\(fact), and this one has its key: \(isSameHost ? "\(goThere), or " : "")"
+                + "verify the new address with --connect.tls.pin '\(pin)'"
+        }
+        // If the server has moved to this host, the token's address is dead.
+        let isPinned: Bool = names.choice?.trust.pin?.includes(own.pin) == true
+        let mayHaveMoved: Bool = !isSameHost && (isPinned || isWrongPort || cause == .refused)
+        return mayHaveMoved || cause == .otherName ? nil : "\(fact): \(goThere)"
+    }
+
+    /// What a new key of the server needs, by the source of the pin.
+    private var newKeyAdvice: String {
+        switch names.choice?.trustSource {
+        case .login?: "a new token for 'piko login --connect.token-file FILE'"
+        case .replaced?: "a new token, or --connect.tls.pin \"\" to drop the saved pin"
+        case .user?: "a new token, and its pin in \(names["connect.tls.pin"])"
+        default: "a new token"
+        }
+    }
+
     func text(_ failure: DialFailure) -> String? {
         switch failure.reason {
         case .transport(let error): text(error)
@@ -140,7 +178,7 @@ private struct DialHint {
         case .authority: facts.untrustedHint(peer: "server", setting: names["connect.tls.root_cas"])
         case .otherKey:
             "no token was sent: another server has this address, a firewall inspects TLS, or the server has "
-                + "a new key, which needs a new token"
+                + "a new key, which needs \(newKeyAdvice)"
         case .clientCertificate: "set \(names["connect.tls.cert"]) and \(names["connect.tls.key"])"
         case .other where facts.step == .tls && (error == .handshakeEnded || !error.isTLS):
             "TCP connected, but the connection was closed in the TLS handshake"
@@ -209,14 +247,23 @@ private struct DialHint {
         case .missing:
             "set \(names["connect.token_file"]) or \(names["connect.token"])"
                 + (sendsNoLogin ? "; 'piko login' works if this port has a certificate" : "")
+        case .expired where names.choice?.tokenSource == .login:
+            "get a new token, and save it with 'piko login --connect.token-file FILE'"
         case .expired: "get a new token, for example with 'piko token'"
         case .notPermitted: token.hint(forDenied: endpoint, at: port)
-        case .revoked: "ask the operator of the server: 'piko server revoke' has revoked this token"
+        case .revoked:
+            "ask the operator of the server: 'piko server revoke' has revoked this token"
+                + (token.subject.map(Self.textOfRevokedSubject) ?? "")
         case .unknownTenant: "set \(names["connect.tenant_id"]), or ask the operator to add the tenant of the token"
         case .removedTenant: "get a new token: this one stays invalid even if its tenant is added again"
         case .invalid, .malformed: token.hintForInvalid(at: port, fileSetting: names["connect.token_file"])
         default: nil
         }
+    }
+
+    private static func textOfRevokedSubject(_ subject: String) -> String {
+        let undo: String = "piko server revoke \(UntrustedText.escaped(subject, for: .command)) --undo"
+        return " or its subject \(subject). A revoked subject stays revoked with a new token, until: \(undo)"
     }
 
     private func text(_ failure: ProxyFailure) -> String? {

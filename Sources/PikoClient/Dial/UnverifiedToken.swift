@@ -81,11 +81,23 @@ package struct UnverifiedToken {
     package var permissionText: String {
         let subject = tenant.map { "the token of the tenant \(Self.sanitized($0))" } ?? "the token"
         guard let endpoints else { return "\(subject) lists no endpoints" }
-        guard !endpoints.isEmpty else { return "\(subject) permits no endpoint" }
+        return "\(subject) permits \(endpoints.isEmpty ? "no endpoint" : Self.list(endpoints))"
+    }
 
-        let names = endpoints.prefix(Self.maxListedNames).map(Self.sanitized).joined(separator: ", ")
-        let omitted = endpoints.count - Self.maxListedNames
-        return "\(subject) permits \(names)\(omitted > 0 ? " and \(omitted) more" : "")"
+    private static func list(_ names: [String]) -> String {
+        let omitted: Int = names.count - maxListedNames
+        return names.prefix(maxListedNames).map(sanitized).joined(separator: ", ")
+            + (omitted > 0 ? " and \(omitted) more" : "")
+    }
+
+    /// Says that `new` has replaced this saved token, and which endpoints only this one has permitted.
+    package func replacementText(by new: UnverifiedToken) -> String {
+        let text: String = "Replaced the saved token\(subject.map { " of \($0)" } ?? "") for this server."
+        guard let kept = new.endpoints?.compactMap({ EndpointPattern($0) }) else { return text }
+        let lost: [String] = (endpoints ?? ["*"]).filter { name in
+            !kept.contains { $0.matches(name) || $0.matches(EndpointName.withoutRoute(name)) }
+        }
+        return lost.isEmpty ? text : "\(text) The new one does not permit \(Self.list(lost))."
     }
 
     /// Returns the hint for the error "endpoint not permitted".
@@ -131,6 +143,11 @@ package struct UnverifiedToken {
         return "the token is for another port: it is for \(intended.role)s; get one with 'piko token \(port.role)'"
     }
 
+    var isFileName: Bool {
+        let isPath: Bool = ["/", "./", "../", "~/"].contains { text.hasPrefix($0) }
+        return !isJWT && (isPath || parts.count > 1 && ["token", "jwt", "txt"].contains(parts[parts.count - 1]))
+    }
+
     var isTruncated: Bool {
         guard text.hasPrefix("eyJ"), header == nil || header?["alg"] != nil else { return false }
         guard parts.count >= 3 else { return true }
@@ -150,9 +167,7 @@ package struct UnverifiedToken {
         if isTruncated { return Self.truncationHint }
 
         guard parts.count == 3, let header, let claims else {
-            let isPath = ["/", "./", "../", "~/"].contains { text.hasPrefix($0) }
-            let hasExtension = parts.count > 1 && ["token", "jwt", "txt"].contains(parts[parts.count - 1])
-            if isPath || hasExtension { return "the token is a file name: use \(fileSetting) for a file" }
+            if isFileName { return "the token is a file name: use \(fileSetting) for a file" }
             if text == "null" { return "the token is the text null" }
             return "the token is not a JSON Web Token (JWT); if it is a file name, use \(fileSetting)"
         }

@@ -137,13 +137,12 @@ enum SharedKeys {
 
     /// TLS keys of an agent or a forward.
     static var connectTLS: [ConfigurationKey<ClientTLSConfiguration>] {
-        let type: ValueType<KeyPins?> = ValueType(
-            "PIN", KeyPins.expected, read: { KeyPins($0).map(Optional.some) }, write: { $0?.description ?? "" })
         let help: String = """
             Hash of the server's public key, such as sha256//BASE64. Separate several with semicolons. Without \
-            root_cas, nothing else is verified. Default: the token's pin, if the URL is the token's.
+            root_cas, nothing else is verified. Default: the token's pin, if the URL is the token's. With install \
+            or login, an empty value drops the saved pin.
             """
-        return clientTLS + [ConfigurationKey("pin", \ClientTLSConfiguration.pin, type.neverEmpty(), help)]
+        return clientTLS + [ConfigurationKey("pin", \ClientTLSConfiguration.pin, .pins, help)]
     }
 
     /// TLS keys of a client that connects to `peer`.

@@ -481,6 +481,16 @@ extension ValueType<ConfiguredURL> {
     }
 }
 
+extension ValueType<KeyPins?> {
+    static var pins: Self {
+        var type: Self = Self(
+            "PIN", KeyPins.expected, read: { KeyPins($0).map(Optional.some) }, write: { $0?.description ?? "" })
+        // Elsewhere, such a text may be a key.
+        type.objection = { KeyPins("sha256//\($0)") == nil ? nil : "\"\($0.trimmed)\", without sha256//" }
+        return type.neverEmpty()
+    }
+}
+
 extension ValueType<PublicURL?> {
     static var publicURL: Self {
         Self(

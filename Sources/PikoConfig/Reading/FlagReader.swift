@@ -46,6 +46,11 @@ public struct FlagReader<Root> {
         /// The help should have all flags, not only the usual ones.
         public var wantsAllFlags = false
         public var wantsVersion = false
+
+        /// Takes `--connect.tls.pin ""` out, for the commands that save a pin. Returns whether it was given.
+        public mutating func removeEmptyPin() -> Bool {
+            values["connect.tls.pin"]?.last == "" && values.removeValue(forKey: "connect.tls.pin") != nil
+        }
     }
 
     /// Splits the command line without applying it. Throws for unknown flags and missing values, unless help is

@@ -18,7 +18,7 @@ public struct KeyPins: Hashable, Sendable, CustomStringConvertible {
 
     public func includes(_ other: KeyPins) -> Bool { other.pins.allSatisfy(pins.contains) }
 
-    func adding(_ other: KeyPins?) -> KeyPins {
+    public func adding(_ other: KeyPins?) -> KeyPins {
         var all: KeyPins = self
         all.pins += other?.pins.filter { !pins.contains($0) } ?? []
         return all
@@ -43,13 +43,6 @@ public struct PinnedServer: Equatable, Sendable {
 }
 
 extension ServerConnectionSettings {
-    /// Takes from the token's server what the user has left open.
-    public mutating func adopt(_ server: PinnedServer, hasURL: Bool) {
-        if !hasURL { url = server.url }
-        if url.isSame(as: server.url), tls.pin == nil, tls.rootCAs.isEmpty { tls.pin = server.pin }
-        if !hasURL || tls.pin?.includes(server.pin) == true { tokenPins = server.pin.adding(tls.pin) }
-    }
-
     /// Throws if this reloaded configuration leads to another server than `old`, because of its token or with another
     /// pin. Only a start reads the pin, so the new token would go to the old server, or the new one be unverified.
     public func checkReloadKeepsServer(of old: Self) throws(ConfigurationError) {

@@ -28,6 +28,8 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
         let text = Substring(IDNA.toASCII(text))
         guard text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7F && !Self.refused.contains($0) }) else { return nil }
         let parts = URLParts(text)
+        // A JWT has the form of a domain. As one, it would reach the log, the DNS and the outbound proxy.
+        guard !parts.authority.hasPrefix("eyJ") else { return nil }
         guard let scheme = Self.scheme(parts), let authority = Self.authority(parts.authority, scheme),
             !authority.host.isEmpty, HostPort.port(parts.authority) == nil
         else { return nil }
@@ -44,8 +46,6 @@ public struct ConfiguredURL: Hashable, Sendable, CustomStringConvertible {
             self = url
             return
         }
-        // A JWT has the form of a domain. As one, it would reach the log and the DNS.
-        guard !text.hasPrefix("eyJ") else { return nil }
 
         let parts = URLParts(String(text))
         guard parts.scheme == nil, let address = HostPort(parts.authority, portAloneOn: "", defaultPort: 0) else {

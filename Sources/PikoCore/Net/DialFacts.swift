@@ -17,8 +17,8 @@ public struct DialFacts: Equatable, Sendable {
         public var matchesHost: Bool = false
         /// nil unless the validity period is the reason.
         public var expiry: String?
-        /// Both are nil unless the public key is the reason.
         public var pin: KeyPins?
+        /// nil unless the public key is the reason.
         public var expectedPins: KeyPins?
         public var isSelfSigned: Bool = false
         /// Whether it is from this machine's CA bundle, and not the peer's.

@@ -11,6 +11,8 @@ public struct SavedLogin: Equatable, Sendable {
     /// The port that accepts a saved token. nil for single sign-on, which serves all ports.
     public var port: ServerPortKind?
     public var pin: KeyPins?
+    /// The copy of the CA bundle, which is a file of its own; empty if there is none.
+    public var rootCAs: String = ""
 
     public init(url: ConfiguredURL, agents: ConfiguredURL, login: String) {
         self.url = url
@@ -22,8 +24,13 @@ public struct SavedLogin: Equatable, Sendable {
     /// goes only to the URL that it was saved for.
     public func mayBeSent(to server: ConfiguredURL) -> Bool {
         guard port == nil else { return server.isSame(as: url) }
-        return server.host == url.host && (server.scheme == .https || url.scheme == .http)
+        return server.host.lowercased() == url.host.lowercased() && (server.scheme == .https || url.scheme == .http)
     }
+
+    public func url(of port: ServerPortKind) -> ConfiguredURL { port == .proxy ? url : agents }
+
+    /// The pin comes first, because the bundle may be left from an earlier login.
+    public var trust: ServerTrust { ServerTrust(pin: pin, rootCAs: pin == nil ? rootCAs : "") }
 
     public func serves(_ port: ServerPortKind) -> Bool { self.port == nil || self.port == port }
 
@@ -37,7 +44,7 @@ public struct SavedLogin: Equatable, Sendable {
     /// Returns `all` with this login first. It replaces earlier ones for the same server, except for a token of
     /// another port, and except that single sign-on stays beside a token, so that `piko logout` can still end it.
     public func upserted(to all: [SavedLogin]) -> [SavedLogin] {
-        [self] + all.filter { $0.url != url || port != nil && $0.port != port }
+        [self] + all.filter { !$0.url.isSame(as: url) || port != nil && $0.port != port }
     }
 
     /// Three lines. The file concatenates the texts of all logins, the newest first. Versions before 0.7.0 skip an

@@ -7,6 +7,8 @@ public struct SettingNameFormatter: Sendable {
     private let variables: [String: String]
     /// Which environment variable has a token that is not used, and why.
     public let ignoredToken: String?
+    /// Where the server, the token and the trust of an agent or a forward came from.
+    public var choice: ServerChoice?
 
     /// - Parameters:
     ///   - hasFile: whether the command was started with a configuration file.

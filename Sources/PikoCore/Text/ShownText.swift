@@ -34,7 +34,8 @@ extension ShownText {
     /// Whether a value looks like a key, a token or a generated secret.
     static func mayBeSecret(_ text: String) -> Bool {
         if text.contains("-----BEGIN") || text.contains("eyJ") && text.count(where: { $0 == "." }) >= 2 { return true }
-        if isAbsolutePath(text) { return false }
+        // A pin is public.
+        if isAbsolutePath(text) || text.hasPrefix("sha256/") { return false }
         // A path has dots or short names. Base64 has neither.
         let isBase64 = text.contains(where: \.isUppercase) && text.contains(where: \.isLowercase) && !text.contains(".")
         let isRandom = { (run: Substring) in

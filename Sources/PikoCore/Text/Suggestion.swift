@@ -4,10 +4,15 @@
 public enum Suggestion {
     /// Returns the candidate with the fewest changes, if they are few enough for a typing error or `text` is the
     /// beginning of the candidate. Of equally close candidates, returns the first in alphabetical order.
-    public static func closest(to text: String, among candidates: some Sequence<String>) -> String? {
+    public static func closest(to text: String, among candidates: some Collection<String>) -> String? {
         let limit = max(1, min(6, text.utf8.count / 4))
         let near = candidates.map { ($0.hasPrefix(text + "_") ? 0 : changes(text, $0), $0) }.filter { $0.0 <= limit }
-        return near.min { $0 < $1 }?.1
+        // The text may lack a section, as "connect.pin" does.
+        let nested: [String] = candidates.filter { candidate in
+            let parts: [Substring] = candidate.split(separator: ".")
+            return parts.count > 2 && (parts.dropLast(2) + parts.suffix(1)).joined(separator: ".") == text
+        }
+        return nested.min() ?? near.min { $0 < $1 }?.1
     }
 
     /// Returns the flag that `text` is a part of: "--connect.url" for "--url", or "--config.path" for "--config". Of
