@@ -13,10 +13,6 @@ struct SelfSignedKey {
 
     var paths: (certificate: String, key: String) { ("\(folder)/tls.crt", "\(folder)/tls.key") }
 
-    var settings: [FlagSetting] {
-        [FlagSetting("proxy.tls.cert", paths.certificate), FlagSetting("proxy.tls.key", paths.key)]
-    }
-
     /// Returns a message about each file. Tokens pin the key, so an existing one stays. Older agents trust the
     /// certificate itself, so that stays, too, if it is for this key and host.
     func writeFiles() throws -> [String] {

@@ -42,7 +42,10 @@ struct ServerInitCommand: KeyedCommand {
         let setup = ServerInitWriter(folder: folder, defaultFolder: usual, loaded: loaded)
         let secret = GossipSecret(bytes: RandomText.bytes(GossipSecret.size)).text
         loaded.configuration.secretFile = setup.secretFile
-        if let key = setup.key { (loaded.configuration.proxy.tls.cert, loaded.configuration.proxy.tls.key) = key.paths }
+        for setting in setup.tlsSettings {
+            try FlagReader(ServerConfiguration.keys)
+                .apply(setting.texts[0], ofVariable: setting.path, at: setting.path, to: &loaded.configuration)
+        }
         try ServerRun.complete(&loaded) {
             try InstalledService.exists($0) ? SecretFile.read($0) : SecretFileContents(secret)
         }
@@ -51,6 +54,10 @@ struct ServerInitCommand: KeyedCommand {
         do {
             let written = try setup.writeFiles(secret: secret)
             try loaded.configuration.loadPin()
+            if let address = loaded.configuration.address, address.isOnThisMachine {
+                let text: String = "\(address.host) is a loopback address, so tokens work only on this machine"
+                Console.writeError("piko: warning: address: \(text)\n")
+            }
             let lines = written + [""] + setup.nextSteps(for: loaded.configuration)
             throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
         } catch let error as DurableFile.Failure {
@@ -79,7 +86,18 @@ private struct ServerInitWriter {
         key = hasOwnKey ? nil : server.address.map { SelfSignedKey(host: $0.host, folder: Self.absolutePath(folder)) }
         flags =
             loaded.settings.filter { $0.path != "secret_file" && $0.path != "state_dir" }
-            .map { $0.isFile ? $0.with($0.texts.map(Self.absolutePath)) : $0 } + (key?.settings ?? [])
+            .map { $0.isFile ? $0.with($0.texts.map(Self.absolutePath)) : $0 }
+    }
+
+    /// The certificate and key that the flags lack. The upstream port shares them, so that it takes no token in clear.
+    var tlsSettings: [FlagSetting] {
+        guard server.address != nil else { return [] }
+        let own: ServerTLSConfiguration = server.proxy.tls
+        let (certificate, keyFile) = key?.paths ?? (Self.absolutePath(own.cert), Self.absolutePath(own.key))
+        let hasUpstreamKey: Bool = server.upstream.tls.isEnabled || !server.upstream.tls.key.isEmpty
+        return ((key == nil ? [] : ["proxy"]) + (hasUpstreamKey ? [] : ["upstream"])).flatMap {
+            [FlagSetting("\($0).tls.cert", certificate), FlagSetting("\($0).tls.key", keyFile)]
+        }
     }
 
     /// Makes a path absolute, because the server may start in another directory.
@@ -132,7 +150,7 @@ private struct ServerInitWriter {
         let state = server.stateDir.isEmpty ? usualState : Self.absolutePath(server.stateDir)
         return """
             # A private piko server. 'piko server --help-all' lists all settings.
-            \(formatYAML(flags))
+            \(formatYAML(flags + tlsSettings))
             # Signs all tokens and encrypts gossip. Back it up. All nodes of a cluster need the same file.
             \(formatYAML([FlagSetting("secret_file", secretFile)]))
             # Keeps tenants, revocations and certificates.
@@ -150,7 +168,7 @@ private struct ServerInitWriter {
         let flag = " --config.path \(UntrustedText.escaped(file, for: .command))"
         let source = isDefaultFolder ? "" : flag
 
-        var lines: [String] = []
+        var lines: [String] = Self.ports(of: server)
         if !server.cluster.join.isEmpty {
             lines.append("Each node needs a copy of the same secret, and cluster.join. On all but the first node,")
             lines.append("overwrite the secret with that of the first. cp keeps the owner and mode:")
@@ -184,6 +202,21 @@ private struct ServerInitWriter {
             "Check the server:",
             "  \(piko) server status\(source)",
         ] + (server.proxy.auth.server.map { Self.steps(toReach: $0, certificate: server.proxy.tls.cert) } ?? [])
+    }
+
+    private static func ports(of server: ServerConfiguration) -> [String] {
+        let isSpare: Bool = server.takesAgentsAtProxyPort
+        let uses: [String: String] = [
+            server.proxyPortKey: isSpare ? "clients and agents" : "clients",
+            "upstream.bind_addr": "agents, \(server.upstream.tls.isEnabled ? "with" : "without") TLS"
+                + (isSpare ? "; not needed, so block it in firewalls" : ""),
+            "admin.bind_addr": "operators", "cluster.gossip.bind_addr": "gossip",
+            "proxy.redirect_addr": "redirects to HTTPS, and ACME",
+        ]
+        let tcpAndGossip: [String] = server.listeningAddresses.map {
+            "- \($0.isUDP ? "UDP" : "TCP") \($0.address) for \(uses[$0.key] ?? $0.key)"
+        }
+        return ["The server opens these ports:"] + tcpAndGossip + ["- UDP \(server.upstream.bindAddr) for UDP services"]
     }
 
     private static func steps(toReach server: PinnedServer, certificate: String) -> [String] {

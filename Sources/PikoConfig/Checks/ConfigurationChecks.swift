@@ -39,9 +39,10 @@ extension ServerConfiguration {
             throw ConfigurationError(
                 "address: expected proxy.tls and secret_file, too; 'piko server init --address' creates them")
         }
-        // Its clients would get a certificate from the CA, whose key does not match their pin.
-        if ordersCertificates, proxy.domains.contains(where: { ".\(address.host)".hasSuffix(".\($0)") }) {
-            throw .expected("an IP address, or a host name outside of domain", at: "address", got: address.authority)
+        // That host serves the pinned key, but browsers need a certificate from the CA to log in.
+        let home: ConfiguredURL? = proxy.publicURL.flatMap { ConfiguredURL($0.home) }
+        if isAddressInDomain, login.isEnabled, address.host == home?.host.lowercased() {
+            throw .expected("another host than that of the SSO pages", at: "address", got: address.authority)
         }
     }
 

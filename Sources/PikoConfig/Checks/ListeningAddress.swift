@@ -27,11 +27,16 @@ public struct ListeningAddress: Sendable {
 }
 
 extension ServerConfiguration {
+    /// The key that has set the proxy port.
+    public var proxyPortKey: String {
+        proxy.bindAddr == address.map { HostPort(port: $0.port) } ? "address" : "proxy.bind_addr"
+    }
+
     /// All addresses that the server binds when it starts.
     public var listeningAddresses: [ListeningAddress] {
         var all = [
             ListeningAddress(key: "upstream.bind_addr", address: upstream.bindAddr),
-            ListeningAddress(key: "proxy.bind_addr", address: proxy.bindAddr),
+            ListeningAddress(key: proxyPortKey, address: proxy.bindAddr),
             ListeningAddress(key: "admin.bind_addr", address: admin.bindAddr),
             ListeningAddress(key: "cluster.gossip.bind_addr", address: cluster.gossipAddress),
             ListeningAddress(key: "cluster.gossip.bind_addr", address: cluster.gossipAddress, isUDP: true),
@@ -51,6 +56,11 @@ extension ServerConfiguration {
         var byPort: [UInt16: [ListeningAddress]] = [:]
         for next in listeningAddresses {
             if let other = byPort[next.address.port]?.first(where: next.collides) {
+                if let address, let taken = [next, other].first(where: { $0.key != "address" }),
+                    next.key == "address" || other.key == "address"
+                {
+                    throw .expected("a port that \(taken.key) does not use", at: "address", got: address.authority)
+                }
                 throw .expected("an address that \(other.key) does not use", at: next.key, got: "\(next.address)")
             }
             byPort[next.address.port, default: []].append(next)

@@ -66,7 +66,7 @@ extension ControlLoop {
             guard let host = HostPort($0)?.host else { return }
             reports.add(.gossipKeysDiffer, subject: host, detail: "", for: .seconds(25))
         }
-        shell.announce(features: node.features.announced + [RelayedDialAttestation.feature])
+        shell.announce(features: node.announcedFeatures)
         shell.onTableRead = { node.tenants.didReadTable() }
         shell.onStateTransfer = { node.readiness.awaitsPeerState.store($0, ordering: .releasing) }
         shell.onIsolation = { isolationDidChange(on: node, seeds: $0) }

@@ -122,7 +122,8 @@ public final class ServerProcess {
         _ store: TLSStore
     ) throws(ConfigurationError) {
         try check(plan)
-        let configuration = try completed(plan.configuration)
+        var configuration = try completed(plan.configuration)
+        if let served = node.configuration.proxy.auth.server { configuration.setPinnedServer(served) }
         // Nodes with gossip keys and nodes without cannot communicate, so a single node cannot switch.
         guard configuration.cluster.gossip.keys.isEmpty == live.current.cluster.gossip.keys.isEmpty else {
             guard configuration.secretFile.isEmpty else {
@@ -187,7 +188,8 @@ public final class ServerProcess {
         try Binding.listen(at: configuration.upstream.bindAddr, key: "upstream.bind_addr", on: node.loops) {
             server, address throws(EngineError) in try server.listenForUpstreams(at: address)
         }
-        let proxy = try Binding.listen(at: configuration.proxy.bindAddr, key: "proxy.bind_addr", on: node.loops) {
+        let proxyKey: String = configuration.proxyPortKey
+        let proxy = try Binding.listen(at: configuration.proxy.bindAddr, key: proxyKey, on: node.loops) {
             server, address throws(EngineError) in try server.listenForClients(at: address)
         }
         if let address = configuration.proxy.redirectAddr {
@@ -201,6 +203,9 @@ public final class ServerProcess {
         }
         guard let gossip = control.sync({ $0.gossip }) else { throw EngineError.closed }
         try ControlLoop.start(gossip, node, proxy: proxy[0], admin: admin[0])
+        if let first = configuration.proxy.auth.server {
+            files.store.onRefresh = { node.followPinnedKey(startedWith: first, gossip: gossip) }
+        }
         openDatagramPort(on: node)
         node.readiness.isServing.store(true, ordering: .sequentiallyConsistent)
         // Until here, a failed start leaves the store as it was. From now on, a reload can close a port.

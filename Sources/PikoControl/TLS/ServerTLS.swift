@@ -34,6 +34,8 @@ final class TLSPort: Sendable {
         return context.expiry == nil ? nil : CertificateState(context, of: name, key: "\(name).tls.cert")
     }
 
+    var pin: KeyPins? { identity.context.pin }
+
     /// Whether the port's own certificate is for this host.
     fileprivate func covers(_ host: String) -> Bool { identity.context.covers(host) }
 
@@ -106,6 +108,7 @@ struct ServerTLS: Sendable {
         if configuration.ordersCertificates, !proxy.isEnabled {
             certificates.defaultName = configuration.domain.lowercased()
         }
+        if configuration.isAddressInDomain { certificates.pinnedName = configuration.address?.host }
         refusals = store.refusals
     }
 

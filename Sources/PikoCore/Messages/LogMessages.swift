@@ -173,6 +173,9 @@ extension Message {
             unclear: "certificates not changed",
             "The new certificate files were rejected, so the old ones stay in use.",
             fix: "Check that the files are complete, and that the key matches the certificate."),
+        .warning(
+            "the server has a new key", "The server has a new TLS key, which earlier tokens do not match.",
+            fix: "Put the previous files of `proxy.tls` back, or give each agent and user the new pin."),
         .info(unclear: "certificates read again", "The certificate files were reloaded."),
         .warning(
             "certificates of peers are not verified", "The certificates of peers are not verified.",

@@ -134,6 +134,10 @@ extension Message {
             .warning, "files_refused", "A node still uses its old certificate.",
             fix: "Read its log, and replace the files.", texts: ["{node} cannot use its new certificate files"]),
         .problem(
+            .warning, "key_changed", "A server with `address` has a new TLS key, which earlier tokens do not match.",
+            fix: "Put the previous files of `proxy.tls` back. If you planned the change, restart the node.",
+            texts: ["{node} has a new TLS key"]),
+        .problem(
             .either, "token_ends",
             "A token in use expires soon. This is critical on its last day, or if it is invalid now.",
             fix: "Issue a new token, or restore a secret that was removed too early.",

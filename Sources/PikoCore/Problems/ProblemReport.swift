@@ -36,6 +36,8 @@ public struct ProblemReport: Codable, Equatable, Sendable {
         public static let webhookFailed = Self(rawValue: "notify")
         /// New certificate files are invalid, so the node keeps using the old ones.
         public static let invalidCertificateFiles = Self(rawValue: "files")
+        /// Detail: the pin of the key that the node started with.
+        public static let keyChanged = Self(rawValue: "new key")
         /// Subject: the key that is not set.
         public static let cannotOrderCertificates = Self(rawValue: "orders")
         /// Subject: the id. Detail: the other node's address.

@@ -11,6 +11,12 @@ extension ServerConfiguration {
         !domain.isEmpty && !upstream.auth.isEnabled && upstream.tenants.isEmpty && upstream.tls.clientCAs.isEmpty
     }
 
+    /// Whether the host of `address` would get a certificate from the CA, although tokens pin the key in `proxy.tls`.
+    public var isAddressInDomain: Bool {
+        guard let address, ordersCertificates else { return false }
+        return proxy.domains.contains { ".\(address.host)".hasSuffix(".\($0.lowercased())") }
+    }
+
     /// The defaults that follow from this configuration; nil without `domain` and `address`.
     public var domainDefaults: Self? {
         guard !domain.isEmpty || address != nil else { return nil }

@@ -27,6 +27,9 @@ public struct BindFailure: Error, CustomStringConvertible, Sendable {
     var hint: String? {
         switch reason {
         case _ where address.isSocket: nil
+        case .addressInUse where key == "address":
+            "another program uses this port: stop it, or write another one in address, as in HOST:8443. "
+                + "Tokens carry that port, so create them afterwards"
         case .addressInUse: "another program uses this port: stop it, or choose another port"
         case .accessDenied where address.port < 1024: "ports below 1024 need root privileges: choose another port"
         default: nil

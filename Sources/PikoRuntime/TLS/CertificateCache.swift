@@ -17,6 +17,8 @@ package final class CertificateCache: Sendable {
         var ordered: [String: TLSContext] = [:]
         /// The host name to assume for clients that send no SNI name, such as health checks.
         var defaultName: String?
+        /// The host name that gets the port's own certificate, because tokens pin its key.
+        var pinnedName: String?
         var onMissing: MissingCertificateHandler?
         /// The connections that wait for a certificate, by host name.
         var waiting: [String: [LoopBound<Connection>]] = [:]
@@ -73,6 +75,11 @@ package final class CertificateCache: Sendable {
         set { state.withLock { $0.defaultName = newValue } }
     }
 
+    package var pinnedName: String? {
+        get { state.withLock { $0.pinnedName } }
+        set { state.withLock { $0.pinnedName = newValue } }
+    }
+
     /// Called when no certificate matches, or when the ordered one has expired. It must call its closure, and is not
     /// called for the same name again until then. Clients wait for 30 s at most. After a nil result, they get the
     /// expired certificate, or else the port's own, or an error if it has none.
@@ -97,7 +104,8 @@ package final class CertificateCache: Sendable {
     package func presentCertificate(to connection: Connection, host: String?) {
         guard let host = host?.lowercased() ?? defaultName else { return connection.present(nil) }
         let (old, missing) = state.withLock {
-            ($0.context(for: host), $0.needsCertificate(for: host) ? $0.onMissing : nil)
+            host == $0.pinnedName
+                ? (nil, nil) : ($0.context(for: host), $0.needsCertificate(for: host) ? $0.onMissing : nil)
         }
         guard let missing else { return connection.present(old) }
 

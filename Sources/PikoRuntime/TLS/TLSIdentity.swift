@@ -45,6 +45,8 @@ public final class TLSIdentity: Sendable {
     public let serverName: String?
     let files: Files
     private let reading: Mutex<Reading>
+    /// The keys that a client accepts now.
+    private let pins: Mutex<KeyPins?>
 
     /// Time after which a server's context is recreated, to renew the keys of its session tickets.
     private static let ticketLife: TimeAmount = .hours(12)
@@ -54,6 +56,7 @@ public final class TLSIdentity: Sendable {
         self.section = section
         self.files = files
         self.serverName = serverName
+        pins = Mutex(files.pins)
         let stamps = Self.stamps(files)
         let context = try Self.read(files, section)
         reading = Mutex(Reading(context: context, stamps: stamps, seen: stamps, readAt: .now))
@@ -85,6 +88,12 @@ public final class TLSIdentity: Sendable {
         context.shareTickets(secrets)
     }
 
+    /// Replaces the pins of a client that has some. Main thread only.
+    package func accept(pins new: KeyPins) {
+        guard files.pins != nil, pins.withLock({ exchange(&$0, with: new) }) != new else { return }
+        _ = refresh(isForced: true)
+    }
+
     /// The result of checking the files.
     enum Refresh: Equatable {
         case unchanged, read
@@ -104,8 +113,10 @@ public final class TLSIdentity: Sendable {
             return isForced || (isSettled && (stamps != state.stamps || isOld))
         }
         guard isDue else { return .unchanged }
+        var current: Files = files
+        current.pins = pins.withLock { $0 }
         do throws(ConfigurationError) {
-            let context = try Self.read(files, section)
+            let context = try Self.read(current, section)
             let secrets = reading.withLock { $0.ticketSecrets }
             if !secrets.isEmpty { context.shareTickets(secrets) }
             reading.withLock {

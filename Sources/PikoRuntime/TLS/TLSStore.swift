@@ -55,6 +55,8 @@ package final class TLSStore {
     private var nextLook: WallTime = .epoch
     /// The certificates that come from elsewhere.
     package var others: () -> [CertificateState] = { [] }
+    /// Runs after each check of the files.
+    package var onRefresh: () -> Void = {}
     /// The number of times that new files were invalid and the old ones stayed in use.
     package let refusals = Counter(
         "piko_tls_reload_failures_total",
@@ -220,6 +222,7 @@ package final class TLSStore {
             }
         }
         warnOfExpiry()
+        onRefresh()
     }
 
     /// Logs a warning for each certificate that has ended or will soon, wherever it came from.

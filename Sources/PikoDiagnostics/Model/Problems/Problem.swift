@@ -38,6 +38,7 @@ struct Problem: Equatable, Sendable {
         case noSecondNode = "no_second_node"
         case notifyFails = "notify_fails"
         case filesRefused = "files_refused"
+        case keyChanged = "key_changed"
         case tokenEnds = "token_ends"
         case identityShared = "identity_shared"
         case clockDiffers = "clock_differs"

@@ -235,6 +235,11 @@ extension ClusterProblemList {
             problem.why = "They cannot decrypt each other's gossip, so they form two clusters."
             problem.advice = "\(sameGossipKeysAdvice) If no node is there, close the port to it."
             return problem
+        case .keyChanged:
+            var problem = Problem(.keyChanged, subject: node, level: .warning, what: "\(node) has a new TLS key.")
+            problem.why = "Earlier tokens pin \(report.detail), and no longer match."
+            problem.advice = "Restore the previous files of proxy.tls. If you planned the change, restart the node."
+            return problem
         case .cannotOrderCertificates:
             var problem = Problem(
                 .certificateEnds, subject: "\(node) orders", level: .critical, what: "\(node) orders no certificates.")
