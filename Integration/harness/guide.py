@@ -55,7 +55,7 @@ http.server.HTTPServer(("127.0.0.1", 3000), Service).serve_forever()
 
 def steps(page: str, source: pathlib.Path = ROOT) -> list[str]:
     """A script for each numbered step of a use case. It saves the step's file, and runs its commands."""
-    sections = re.split(r"^## ", (source / f"docs/use-cases/{page}.md").read_text(), flags=re.MULTILINE)
+    sections = re.split(r"^## |^### (?=\d\. )", (source / f"docs/use-cases/{page}.md").read_text(), flags=re.MULTILINE)
     return [shell_script(section) for section in sections if section[0].isdigit()]
 
 

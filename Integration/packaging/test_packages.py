@@ -15,6 +15,7 @@ import shutil
 import signal
 import ssl
 import subprocess
+import sys
 import tarfile
 import threading
 
@@ -244,7 +245,7 @@ def machine(debian, release, tmp_path):
 
 def commands(page, heading, source=ROOT):
     """The commands below a heading of a page, one text for each block."""
-    sections = re.split(r"^## ", (source / "docs" / page).read_text(), flags=re.MULTILINE)
+    sections = re.split(r"^## |^### (?=\d\. )", (source / "docs" / page).read_text(), flags=re.MULTILINE)
     section = next(section for section in sections if section.startswith(heading))
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
@@ -352,10 +353,10 @@ def test_a_bare_debian_carries_a_request_with_a_post_quantum_handshake(release, 
 
 
 @contextlib.contextmanager
-def pebble(machine, certificates, directory):
+def pebble(machine, certificates, directory, host="127.0.0.1"):
     """Runs a certificate authority in the machine's network, which its services trust."""
-    identity = certificates.identity("DNS:localhost")
-    settings = {"listenAddress": "127.0.0.1:14000", "managementListenAddress": "127.0.0.1:15000", "httpPort": 80,
+    identity = certificates.identity(f"DNS:localhost,IP:{host}")
+    settings = {"listenAddress": f"{host}:14000", "managementListenAddress": "127.0.0.1:15000", "httpPort": 80,
                 "tlsPort": 5001, "certificate": identity.cert, "privateKey": identity.key}
     (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
     network = ["nsenter", "--target", machine.first, "--net"]
@@ -369,7 +370,7 @@ def pebble(machine, certificates, directory):
         machine.sh("systemctl set-environment SSL_CERT_FILE=/etc/pebble.pem")
         fetch = "curl -fsS --retry 9 --retry-connrefused --cacert /etc/pebble.pem https://localhost:15000/roots/0"
         machine.sh(f"{fetch} > roots.pem")
-        yield "https://localhost:14000/dir"
+        yield f"https://{host}:14000/dir"
     finally:
         for process in processes:
             process.kill()
@@ -670,3 +671,102 @@ def test_two_machines_no_domain_one_token(hosts, tmp_path, way):
         eventually(lambda: "does not match the pin" in db.sh("journalctl -u piko-agent@db -o cat"), 60)
         log = server.sh("journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID piko-server)")
         assert "handshake failed" in log and "token" not in log
+
+
+def pinned_steps(heading):
+    """The blocks of commands below a heading of the section on a pinned key."""
+    section = (ROOT / "docs/traffic/tls.md").read_text().split(f"\n### {heading}\n")[1].partition("\n#")[0]
+    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+
+
+@long
+@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
+def test_a_year_of_a_server_without_a_domain(hosts, authority, tmp_path):
+    """Each visit to the agent or the laptop is a command of the manual. The laptop's host also gets the second node."""
+    at_router, server, db, laptop = hosts
+    run(*at_router, "sysctl", "net.ipv4.ip_forward=1")
+    [six] = commands("use-cases/single-server.md", "Without a domain")
+    init, start, agent_token, client_token, install, connect = six.splitlines()
+    (tmp_path / "rows").write_text("42")
+    (laptop.root / "usr/local/bin/psql").write_text('#!/bin/sh\nexec curl -fsS -m 20 "http://$PGHOST:$PGPORT/rows"\n')
+    (laptop.root / "usr/local/bin/psql").chmod(0o755)
+
+    def ip(machine, *words):
+        run("nsenter", "--target", machine.first, "--net", "ip", *words)
+
+    def issue_tokens():
+        server.sh(f"{agent_token}\n{client_token}")
+        shutil.copy(server.root / "root/db.token", db.root / "root")
+        shutil.copy(server.root / "root/ann.token", laptop.root / "root")
+
+    def visit(block):
+        for machine, line in zip((db, laptop), block.splitlines(), strict=True):
+            machine.sh(line)
+
+    def works():
+        query = connect.partition(" && ")[2].partition("#")[0]
+        eventually(lambda: laptop.sh(f"{query} || true").endswith("42"), 60, "a query")
+        return db.sh("systemctl show -P InvocationID piko-agent@db")
+
+    with contextlib.ExitStack() as stack:
+        database = ["nsenter", "--target", db.first, "--net", sys.executable, "-m", "http.server", "-b", "127.0.0.1", "5432"]
+        stack.callback(Process(database, tmp_path, "database", cwd=tmp_path).kill)
+        server.sh(f"{init}\n{start}")
+        issue_tokens()
+        db.sh(install)
+        laptop.sh(connect.partition(" && ")[0])
+        works()
+
+        [renew] = pinned_steps("Renew a token")
+        issue_tokens()
+        visit(renew)
+        works()
+
+        ip(server, "addr", "del", "203.0.113.7/24", "dev", "eth0")
+        ip(server, "addr", "add", "203.0.113.9/24", "dev", "eth0")
+        ip(server, "route", "replace", "default", "via", "203.0.113.1")
+        server.sh("sed -i s/203.0.113.7/203.0.113.9/ /etc/piko/server.yaml; systemctl restart piko-server")
+        # The old token works with the flag that the error prints.
+        moved = install.partition("#")[0] + "--connect.url https://203.0.113.9 "
+        db.sh(moved + re.search(r"--connect.tls.pin '\S+'", db.sh(moved, fails=True))[0])
+        issue_tokens()
+        visit(*pinned_steps("Move to a new address"))
+        works()
+
+        create, accept, replace = pinned_steps("Change the key")
+        pins = server.sh(create).splitlines()[-1]
+        visit(accept.replace("OLD;NEW", pins))
+        issue_tokens()
+        visit(renew)
+        agent = works()
+        server.sh(replace)
+        assert works() == agent
+        issue_tokens()
+        visit("".join(f"{line.partition('#')[0]} --connect.tls.pin {pins.split(';')[1]}\n" for line in renew.splitlines()))
+        agent = works()
+
+        first, second = (re.sub(r"10\.0\.0\.1\b", "203.0.113.9", block).replace("10.0.0.2", "10.0.2.7")
+                         for block in pinned_steps("Add a node"))
+        server.sh(first)
+        for name in ("secret", "tls.key", "tls.crt"):
+            shutil.copy(server.root / "etc/piko" / name, laptop.root / "root")
+        laptop.sh(second)
+        # The agent has no tunnel to the new node, so this query crosses both.
+        at_second = f"piko forward db --connect.token-file ann.token --connect.url https://10.0.2.7 --connect.tls.pin {pins.split(';')[1]} -- psql"
+        eventually(lambda: laptop.sh(f"{at_second} || true").endswith("42"), 60, "a query at the second node")
+        assert works() == agent
+
+        directory = stack.enter_context(pebble(server, authority, tmp_path, host="203.0.113.9"))
+        shutil.copy(authority.roots, laptop.root / "etc/pebble.pem")
+        shutil.copy(server.root / "root/roots.pem", laptop.root / "root")
+        laptop.sh("systemctl set-environment SSL_CERT_FILE=/etc/pebble.pem")
+        for node in (server, laptop):
+            node.sh(f"echo 'acme: {{directory: {directory}}}' >> /etc/piko/server.yaml\n{pinned_steps('Move to a domain')[0]}")
+        browse = "curl -sS --cacert roots.pem --resolve piko.example.com:443:203.0.113.9 -o /dev/null -w %{http_code} https://piko.example.com"
+        eventually(lambda: not laptop.sh(f"{browse} || true").endswith("000"), 120, "the domain's certificate")
+        assert works() == agent
+
+        issue_tokens()
+        visit(renew)
+        works()
+        assert "key_changed" not in server.sh("piko server status problems -o json || true")

@@ -23,7 +23,7 @@ SERVER = "".join(steps("single-server")[:2])
 
 @pytest.mark.parametrize("page", sorted(ROOT.glob("docs/use-cases/*.md")), ids=lambda page: page.stem)
 def test_a_use_case_has_a_diagram_prerequisites_and_steps_with_a_file(page):
-    assert re.search(r"\n```\n[^`]*->[^`]*```\n\n## Prerequisites\n.*\n#+ 1\. .*```(yaml|sh)\n# ", page.read_text(), re.DOTALL)
+    assert re.search(r"\n```\n[^`]*->[^`]*```\n\n###? Prerequisites\n.*\n#+ 1\. .*```(yaml|sh)\n# ", page.read_text(), re.DOTALL)
 
 
 @on_a_machine
