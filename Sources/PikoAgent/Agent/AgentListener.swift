@@ -117,6 +117,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.outages?.onDialHealth = { [weak self] in self?.tunnels?.dialHealth = $0 }
         service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }
         (service as? NetworkListenerService)?.targets.onReport = { [weak self] in self?.tunnels?.report($0) }
+        (service as? NetworkListenerService)?.onError = { [weak self] in self?.tunnels?.report($0) }
         apply(configuration)
         checkHealth(from: .unchecked)
         tunnels?.start()

@@ -20,6 +20,9 @@ final class NetworkListenerService: AgentService {
     /// There is no single service to monitor.
     var outages: OutageMonitor?
     let targets: TargetMonitor
+    /// Called for a dial error that no `TargetDialResult` names.
+    var onError: (AgentError) -> Void = { _ in }
+    private var nextErrorReport: Deadline = .distantPast
     private let log: Log
     /// The last failed dial; nil once that target has accepted a connection.
     private var lastFailure: (target: NetworkTarget, failure: DialFailure)?
@@ -94,6 +97,12 @@ final class NetworkListenerService: AgentService {
         log.serviceNotReached(configuration.endpointID, at: target.description, error, facts: facts)
     }
 
+    fileprivate func report(_ error: EngineError) {
+        guard loop.now >= nextErrorReport else { return }
+        nextErrorReport = loop.now + OutageMonitor.errorInterval
+        onError(AgentError(.serviceDial, error: error))
+    }
+
     fileprivate func didResolve(_ target: NetworkTarget, toSpecial address: SocketAddress) {
         log.writeRateLimited(.warn, .serviceNotReached) {
             $0.add("endpoint_id", configuration.endpointID)
@@ -146,7 +155,9 @@ private final class NetworkSession: ConnectionHandler {
 
     func start(on loop: EventLoop) {
         startedAt = loop.now
-        timeout = Timer(on: loop) { [unowned self] in dialDidFail(.timeout, error: .timeout) }
+        timeout = Timer(on: loop) { [unowned self] in
+            dialDidFail(addresses.isEmpty ? .unresolved : .timeout, error: .timeout)
+        }
         timeout?.arm(service.configuration.dialTimeout)
 
         switch target.host {
@@ -221,6 +232,7 @@ private final class NetworkSession: ConnectionHandler {
     private func dialDidFail(_ answer: TargetDialResult, error: EngineError) {
         let step: DialFacts.Step = addresses.isEmpty ? .dns : .tcp
         service.didNotReach(target, error, facts: dialer?.facts ?? DialFacts(step: step))
+        if answer == .declined { service.report(error) }
         if answer == .refused { service.targets.didRespond(target) } else { reportIfSlow(hasTimedOut: true) }
         fail(answer, error: error.description)
     }

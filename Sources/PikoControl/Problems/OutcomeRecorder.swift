@@ -54,6 +54,9 @@ final class OutcomeRecorder {
         guard isEnabled else { return }
         if case .unreadable(let error) = outcome { return unrouted.add(.ofNode(error: "\(error)")) }
 
+        // A peer has responded for a disabled listener.
+        if case .answered(403) = outcome, node.directory.status(of: client.endpoint)?.state == .disabled { return }
+
         let cause = client.request.record.cause
         let isTCP = client.isTCP
         endpoints.findOrCreateTally(of: client.endpoint).outcomes.add(
@@ -87,6 +90,8 @@ final class OutcomeRecorder {
             client.request.record.tunnel != nil || node.directory.status(of: client.endpoint) != nil
         }
         if status >= 502 {
+            // The entry node tries its other peers, and records the result.
+            if client.isForwarded, error == .noUpstreams, isKnown() { return }
             if isKnown() { return record(.rejected(error, status: status, text: text), of: client) }
             if error == .noUpstreams, client.checked?.grant != nil {
                 node.directory.recordRequest(forUnknownEndpoint: client.endpoint)
@@ -99,6 +104,9 @@ final class OutcomeRecorder {
         // A revocation or the removal of a tenant is intended, so it is not a problem.
         guard error.tokenFault != .revoked, error.tokenFault != .removedTenant else { return }
 
+        // Only authenticated clients reach a network listener.
+        if error.kind == .notListed { return recordRefusalByAgent(error.cause?.text ?? text, of: client) }
+
         let isRouted = isKnown()
         let reason = error.tokenFault?.reason ?? text
         // An ingress that rewrites the host name causes these two errors.
@@ -109,11 +117,24 @@ final class OutcomeRecorder {
             return recordAnonymousRefusal(reason, of: client, isRouted: isRouted)
         }
 
+        let isOtherProtocol = [.notTCP, .notUDP, .onlyTCP, .onlyUDP, .notNetwork, .onlyNetwork].contains(error.kind)
+        if isOtherProtocol || error == .refusedByPolicy && client.request.search.wasDeniedForAgent {
+            return recordRefusalByAgent(text, of: client)
+        }
+
         let caller = callers.findOrCreateTally(of: name)
         if !client.isForwarded { caller.outcomes.requests &+= 1 }
         caller.outcomes.refused &+= 1
         let address = Refusal.Reason(parsing: "\(text)") == .networkNotAllowed ? client.sender : nil
         caller.outcomes.refusal = "\(reason)" + (address.map { " (the client's address is \($0))" } ?? "")
+    }
+
+    /// A refusal that follows from an agent's settings concerns its endpoint. It is no fault of the caller.
+    private func recordRefusalByAgent(_ text: StaticString, of client: ClientConnection) {
+        let endpoint = endpoints.findOrCreateTally(of: client.endpoint)
+        if !client.isForwarded { endpoint.outcomes.requests &+= 1 }
+        endpoint.outcomes.refused &+= 1
+        endpoint.outcomes.refusal = "\(text)"
     }
 
     private func recordAnonymousRefusal(_ text: StaticString, of client: ClientConnection, isRouted: Bool) {
@@ -264,7 +285,8 @@ extension RequestOutcomeCounters {
             switch status {
             case ..<400: servedKnown &+= 1
             case 429: throttled &+= 1
-            default: refusals.add(.ofService(status: status))
+            // A TCP client gets its status from a peer, which has recorded the reason.
+            default: if !isTCP { refusals.add(.ofService(status: status)) }
             }
         case .rejected(_, _, let text):
             requests &+= count

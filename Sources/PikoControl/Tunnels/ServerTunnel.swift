@@ -332,13 +332,13 @@ final class ServerTunnel: TunnelSessionHandler {
         }
     }
 
-    /// What the agent lacks to dial its service. It repeats its report for as long as dials fail.
-    var shortage: ProxyError.Cause? {
+    /// The agent repeats its report for as long as dials fail.
+    var dialFailure: ProxyError.Cause? {
         guard let lastDialError, Deadline.now - lastDialError.at <= OutageMonitor.errorInterval + .seconds(1) else {
             return nil
         }
         let cause = ProxyError.Cause(lastDialError.error)
-        return cause == .noLocalPort || cause == .noDescriptor ? cause : nil
+        return [.unresolved, .noRoute, .noLocalPort, .noDescriptor].contains(cause) ? cause : nil
     }
 
     func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {

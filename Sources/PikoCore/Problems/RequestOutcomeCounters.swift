@@ -12,7 +12,7 @@ public struct RequestOutcomeCounters: Sendable {
     public var requests: UInt64 = 0
     /// Attempts with a status of 500 or above, a broken response, or a session that failed before its first byte.
     public var failed: UInt64 = 0
-    /// The requests of a caller that a node has refused, and the last reason.
+    /// The requests that a node has refused, and the last reason. For an endpoint: because of its agent's settings.
     public var refused: UInt64 = 0
     public var refusal: String?
     /// Responses with a status below 400: to all clients, and to authenticated callers.

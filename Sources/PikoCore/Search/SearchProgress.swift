@@ -19,6 +19,8 @@ public struct SearchProgress: Equatable, Sendable {
     var waited: TimeAmount = .zero
     /// The agents that could not reach their services. Their other tunnels would only repeat the dial.
     private(set) var failedAgents: [AgentDigest] = []
+    /// Why the first of them has failed. A node that skips their tunnels reports the same.
+    private(set) var cause: ProxyError.Cause?
     /// The sender has no better choice, even if the receiver's services are unhealthy or standbys.
     var isLastResort: Bool = false
     /// How many failed attempts a service may have seen.
@@ -37,6 +39,8 @@ public struct SearchProgress: Equatable, Sendable {
             switch (parts.first, parts.last) {
             case ("waited"?, let number?): waited = .milliseconds(UInt64(number) ?? 0)
             case ("failed"?, let digest?): UInt32(digest, radix: 16).map { recordFailure(of: AgentDigest(value: $0)) }
+            case ("cause"?, let text?):
+                cause = PercentEncoding.decode(text.utf8)?.withUnsafeBytes { ProxyError.Cause(text: $0) }
             case ("last"?, _): isLastResort = true
             case ("delivered"?, let number?): deliveries = min(UInt8(number) ?? 0, UpstreamSearch.maxDeliveries)
             case ("timeout"?, _): hasTimedOut = true
@@ -53,15 +57,20 @@ public struct SearchProgress: Equatable, Sendable {
 
         var value: String = "waited=\(waited.milliseconds)"
         for agent in failedAgents { value += ", failed=\(String(agent.value, radix: 16))" }
+        if let cause { value += ", cause=\(PercentEncoding.pathSegment("\(cause.text)"))" }
         if isLastResort { value += ", last" }
         if deliveries > 0 { value += ", delivered=\(deliveries)" }
         if hasTimedOut { value += ", timeout" }
         return value
     }
 
-    mutating func recordFailure(of agent: AgentDigest) {
+    mutating func recordFailure(of agent: AgentDigest, cause: ProxyError.Cause? = nil) {
+        self.cause = self.cause ?? cause
         if failedAgents.count < Self.maxAgents, !failedAgents.contains(agent) { failedAgents.append(agent) }
     }
 
-    mutating func forgetFailedAgents() { failedAgents = [] }
+    mutating func forgetFailedAgents() {
+        failedAgents = []
+        cause = nil
+    }
 }

@@ -69,6 +69,9 @@ public struct UpstreamSearch: Sendable {
 
     public init() {}
 
+    /// Whether this node has denied the client because of an agent's `allow` list.
+    public var wasDeniedForAgent: Bool { localError == .refusedByPolicy }
+
     /// How long a TCP client waits for one upstream to accept it. Only a refusal lets it go on, so the time grows if
     /// there is more to try: an agent may have a longer dial timeout, and a peer dials through one agent after another.
     public static func acceptTimeout(forOneDial timeout: TimeAmount, tunnels: Int) -> TimeAmount {
@@ -86,7 +89,7 @@ extension UpstreamSearch {
         progress.hasTimedOut = progress.hasTimedOut || other.hasTimedOut
         progress.waited = max(progress.waited, other.waited)
         progress.isLastResort = other.isLastResort
-        for agent in other.failedAgents { progress.recordFailure(of: agent) }
+        for agent in other.failedAgents { progress.recordFailure(of: agent, cause: other.cause) }
     }
 
     /// The only part of the progress that passes between a node and an agent.
@@ -286,7 +289,7 @@ extension UpstreamSearch {
             if case .tunnel = attempt.candidate { outlook = .occupied } else if isSecondCopy { outlook = .occupied }
         }
         if outlook == .final, isOfService, query.holder == nil, let agent = status?.agent {
-            progress.recordFailure(of: agent)
+            progress.recordFailure(of: agent, cause: error.cause)
         }
 
         // A retry is a way of waiting. Otherwise two peers whose dials time out could take turns forever.
@@ -332,7 +335,11 @@ extension UpstreamSearch {
         guard progress.hasTimedOut || !progress.failedAgents.isEmpty, let status = candidates.status(ofTunnel: tunnel)
         else { return nil }
         if progress.hasTimedOut, status.dialsTimeOut { return .dialTimeout }
-        return status.agent.map(progress.failedAgents.contains) == true ? .refusedByAgent : nil
+        guard status.agent.map(progress.failedAgents.contains) == true else { return nil }
+
+        // A cause that is not final would let the search try this tunnel again and again.
+        let error = ProxyError(.unreachable, source: .upstream, retry: .always, cause: progress.cause ?? .declined)
+        return Self.isFinal(error) ? error : .refusedByAgent
     }
 
     private mutating func selectPeer(

@@ -238,9 +238,9 @@ package final class ClientConnection: ConnectionHandler, FlowHandler, UpstreamRe
             if error == .refused, let agent {
                 proxy.phases.recordServiceFailure(of: self)
                 if agent.serviceHealth == .isSilent { return handle(.upstreamDeclined(.dialTimeout)) }
-                if isTCPStream, let cause = agent.shortage {
-                    let shortage = ProxyError(.unreachable, source: .upstream, retry: .always, cause: cause)
-                    return handle(.upstreamDeclined(shortage))
+                if isTCPStream, let cause = agent.dialFailure {
+                    let failure = ProxyError(.unreachable, source: .upstream, retry: .always, cause: cause)
+                    return handle(.upstreamDeclined(failure))
                 }
             }
             if isTCPStream { return handle(.upstreamDeclined(error == .refused ? .refusedByAgent : .interrupted)) }

@@ -42,7 +42,9 @@ struct LocalResponder {
         if error == .refusedByPolicy, let own { response = own }
         if request.search.hasUsedTunnel { request.tcp?.refusals.increment(String(response.status)) }
         if response.isError {
-            let level: LogLevel = error.source == .client || error == .restarting ? .debug : .warn
+            // The entry node tries its other peers, and logs the result.
+            let isDeclined = request.isForwarded && error == .noUpstreams
+            let level: LogLevel = error.source == .client || error == .restarting || isDeclined ? .debug : .warn
             recorder.logFailure(of: &request, level: level, error: response.text, cause: response.cause)
         }
 

@@ -46,8 +46,8 @@ package enum ClientOutcome {
 package protocol UpstreamAgent: AnyObject {
     /// What it has last reported.
     var serviceHealth: ServiceHealth { get }
-    /// What it lacks to dial its service, such as a local port.
-    var shortage: ProxyError.Cause? { get }
+    /// Why it cannot dial its service; nil if the service refuses, or the cause is unknown.
+    var dialFailure: ProxyError.Cause? { get }
     var wantsCallers: Bool { get }
     /// Its `allow` list denies anonymous clients.
     var needsCredentials: Bool { get }

@@ -286,6 +286,9 @@ extension ClusterProblemList {
         problem.why =
             worst.isEmpty
             ? "" : "Most of them went to \(formatNameList(worst.map(\.shownName))). \(worst[0].explanation)"
+        if worst.allSatisfy({ $0.origin == .service && $0.agent != nil }) {
+            problem.attribute(to: worst.compactMap(\.agent))
+        }
         return problems + [problem]
     }
 
@@ -339,8 +342,10 @@ extension ClusterProblemList {
     )
         -> [Problem]
     {
+        // A caller's count includes its failures at endpoints that have a problem of their own.
+        let unexplained: UInt64 = unlisted.values.reduce(0) { $0 &+ $1.failed }
         let entries = callers.compactMap { sum -> (name: String, problem: Problem)? in
-            let failed = unlisted[sum.target] == nil ? 0 : sum.failed
+            let failed = unlisted[sum.target] == nil ? 0 : min(sum.failed, unexplained)
             guard sum.exceedsFailureThreshold(sum.refused &+ failed) else { return nil }
             let isRefused = sum.refused >= failed
             let share = Self.formatFailureRatio(sum.refused &+ failed, of: sum.count)
@@ -358,8 +363,8 @@ extension ClusterProblemList {
         return Dictionary(grouping: entries, by: \.problem.why).values.flatMap { collapseLargeGroup($0) }
     }
 
-    /// Finds services that refuse known callers, with status 429 or with an error in their own protocol. The problem is
-    /// a warning, unless the caller that makes most of the cluster's requests gets the 429.
+    /// Finds endpoints that refuse known callers: by their agent's settings, with status 429, or with an error in the
+    /// service's protocol. The problem is a warning, unless the caller that makes most of the requests gets the 429.
     static func findThrottlingProblems(
         _ traffic: [AggregatedRequestCounts], callers: [AggregatedRequestCounts], listed: Set<String>
     )
@@ -368,7 +373,7 @@ extension ClusterProblemList {
         let critical = Set(callers.filter { $0.isMain && $0.exceedsFailureThreshold($0.throttled) }.map(\.target))
         return traffic.compactMap { sum in
             let isListed = listed.contains(Problem.makeProblemName(.requestsRefused, subject: sum.endpoint))
-            let refused = sum.throttled &+ sum.rejected
+            let refused = sum.throttled &+ sum.rejected &+ sum.refused
             guard AggregatedRequestCounts.isFailing(refused, of: sum.count, isListed: isListed) else { return nil }
 
             var problem = Problem(
@@ -376,7 +381,9 @@ extension ClusterProblemList {
                 what:
                     "\(formatFailureRatio(refused, of: sum.count)) to \(sum.endpoint) were refused in the last minute."
             )
-            if sum.rejected > sum.throttled {
+            if sum.refused > max(sum.rejected, sum.throttled) {
+                problem.why = "The agent's settings do not permit them: \(sum.refusal?.description ?? "")."
+            } else if sum.rejected > sum.throttled {
                 problem.why = sum.report.map { "The agent \($0.agent.text) reports: \($0.text). " } ?? ""
                 problem.why += "The cause is unknown: only the clients can read that message."
             } else {
