@@ -43,7 +43,7 @@ extension ListenerConfiguration {
 
 extension Log {
     func serviceNotReached(_ endpoint: String, at address: String, _ error: EngineError, facts: DialFacts? = nil) {
-        writeRateLimited(.warn, .serviceNotReached) {
+        writeRateLimited(.warn, .serviceNotReached, endpoint: endpoint) {
             $0.add("endpoint_id", endpoint)
             $0.add("addr", address)
             $0.add("error", error.description)

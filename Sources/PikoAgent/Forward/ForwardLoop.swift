@@ -280,7 +280,7 @@ final class ForwardLoop: EndingLoop {
             if let failure, !isOfEndpoint(failure), exchange(&lastInterruption, with: loop.now) != loop.now {
                 shared.status.record(failure, of: nil, hint: hints.describeInterruption(failure).hint)
             }
-            log.writeRateLimited(.warn, .connectionInterrupted) {
+            log.writeRateLimited(.warn, .connectionInterrupted, endpoint: endpoint) {
                 $0.add("endpoint_id", endpoint)
                 $0.add(session)
                 $0.add("url", hints.connect.url.description)
@@ -369,7 +369,8 @@ final class ForwardLoop: EndingLoop {
         }
 
         shared.status.record(failure, of: isOfEndpoint(failure) ? endpoint : nil, hint: hint)
-        log.writeRateLimited(level, isOfEndpoint(failure) ? .endpointNotReached : .serverNotReached) {
+        let event: LogEvent = isOfEndpoint(failure) ? .endpointNotReached : .serverNotReached
+        log.writeRateLimited(level, event, endpoint: endpoint) {
             $0.add("endpoint_id", endpoint)
             $0.add(session)
             $0.add("url", configuration.connect.url.description)

@@ -181,7 +181,7 @@ struct RequestRecorder {
         let lacksHTTP2 = request.traits.isGRPC && proxy.settings.speaksOnlyHTTP1
         // People get one line for a request, which names the cause.
         if proxy.log.isForPeople, request.record.line != nil, !lacksHTTP2 { return }
-        proxy.log.peer(level, "request failed") {
+        proxy.log.peer(level, "request failed", endpoint: request.record.openedAt > 0 ? request.endpoint : nil) {
             if !request.endpoint.isEmpty { $0.add("endpoint_id", request.endpoint) }
             if !request.id.isEmpty { $0.add("request_id", request.id) }
             if let agent = request.record.agent { $0.add("agent", agent) }

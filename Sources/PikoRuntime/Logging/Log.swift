@@ -60,14 +60,18 @@ public struct Log: Sendable {
 
     /// Logs a line that a peer can cause arbitrarily often. The process writes a limited number of such lines per
     /// second; the others are dropped and counted.
-    public func peer(_ level: LogLevel, _ message: StaticString, _ fields: (inout LogLine) -> Void = { _ in }) {
-        guard admitsPeerLine(level) else { return }
+    /// - Parameter endpoint: its first lines are exempt from the limit. Pass no name that a stranger can invent.
+    public func peer(
+        _ level: LogLevel, _ message: StaticString, endpoint: String? = nil,
+        _ fields: (inout LogLine) -> Void = { _ in }
+    ) {
+        guard admitsPeerLine(level, endpoint: endpoint) else { return }
         write(level, message, fields)
     }
 
     /// Whether another line that a peer causes may be written now.
-    func admitsPeerLine(_ level: LogLevel) -> Bool {
-        isEnabled(level) && sink.admitsPeerLine(at: LogTime.now().seconds)
+    func admitsPeerLine(_ level: LogLevel, endpoint: String? = nil) -> Bool {
+        isEnabled(level) && sink.admitsPeerLine(at: LogTime.now().seconds, endpoint: endpoint)
     }
 
     public func write(_ level: LogLevel, _ message: StaticString, _ fields: (inout LogLine) -> Void = { _ in }) {

@@ -89,8 +89,10 @@ extension Log {
     package func flush() { sink.flush() }
 
     /// Logs an event that a peer can cause arbitrarily often, with a rate limit.
-    package func writeRateLimited(_ level: LogLevel, _ event: LogEvent, _ fields: (inout LogLine) -> Void = { _ in }) {
-        guard admitsPeerLine(level) else { return }
+    package func writeRateLimited(
+        _ level: LogLevel, _ event: LogEvent, endpoint: String? = nil, _ fields: (inout LogLine) -> Void = { _ in }
+    ) {
+        guard admitsPeerLine(level, endpoint: endpoint) else { return }
         write(level, event, fields)
     }
 }

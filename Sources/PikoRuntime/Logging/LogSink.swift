@@ -31,6 +31,7 @@ public final class LogSink: Sendable {
         var unreported: UInt64 = 0
         var dropped: UInt64 = 0
         var allowance = PeerAllowance(rate: LogSink.peerRate, burst: LogSink.peerBurst)
+        var firstLines = FirstLineAllowance()
         /// Lines that wait for the end of a loop iteration, and their number.
         var batch: [UInt8] = []
         var batched: UInt64 = 0
@@ -80,9 +81,10 @@ public final class LogSink: Sendable {
     public var dropped: UInt64 { state.withLock { $0.dropped } }
 
     /// Whether another line caused by a peer may be written now. If not, the line is counted as dropped.
-    func admitsPeerLine(at seconds: Int64) -> Bool {
+    func admitsPeerLine(at seconds: Int64, endpoint: String? = nil) -> Bool {
         state.withLock { state in
-            if state.allowance.take(at: seconds) { return true }
+            let isFirst = endpoint.map { state.firstLines.take(for: $0, at: seconds) } ?? false
+            if state.allowance.take(at: seconds) || isFirst { return true }
             state.count()
             return false
         }
@@ -163,6 +165,25 @@ public final class LogSink: Sendable {
             line.end()
             return output(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
         }
+    }
+}
+
+/// Exempts the first lines of each endpoint from the rate limit, so that one endpoint's errors cannot hide those of
+/// the others. Pure: the caller passes in the time.
+struct FirstLineAllowance {
+    private static let lines: Int = 3
+    private static let seconds: Int64 = 10
+    private static let maxEndpoints: Int = 1_000
+
+    private var counts: [String: Int] = [:]
+    private var period: Int64 = 0
+
+    mutating func take(for endpoint: String, at seconds: Int64) -> Bool {
+        if exchange(&period, with: seconds / Self.seconds) != period { counts = [:] }
+        let count: Int = counts[endpoint] ?? 0
+        guard count < Self.lines, count > 0 || counts.count < Self.maxEndpoints else { return false }
+        counts[endpoint] = count + 1
+        return true
     }
 }
 
