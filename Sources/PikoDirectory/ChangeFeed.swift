@@ -50,8 +50,9 @@ package struct ChangeFeed: Sendable {
     /// The endpoints that were published as online before gossip announced them.
     private var assumedOnline: Set<String> = []
     private var revision: UInt64?
+    private let startedAt: WallTime
 
-    package init() {}
+    package init(startedAt: WallTime = .epoch) { self.startedAt = startedAt.rounded(.down) }
 
     /// The stamp of each node's last report. The next poll sends it, so that the node omits unchanged agents.
     package var stamps: [String: String] { reports.filter { !$0.value.stamp.isEmpty }.mapValues(\.stamp) }
@@ -101,7 +102,11 @@ package struct ChangeFeed: Sendable {
         var differing: [String] = []
         for endpoint in endpoints {
             let status = directory.status(of: endpoint)
-            if status?.state == statuses[endpoint]?.state {
+            // A node that has just started learns of earlier outages over some seconds. They are no changes.
+            let isOldOutage =
+                statuses[endpoint] == nil && status?.state == .offline
+                && directory.departures[endpoint]?.earliest ?? .distantFuture < startedAt
+            if isOldOutage || status?.state == statuses[endpoint]?.state {
                 statuses[endpoint] = status
             } else {
                 differing.append(endpoint)

@@ -36,6 +36,7 @@ final class EventStreamBroadcaster {
 
         newcomers.append(stream)
         if timer == nil {
+            feed = ChangeFeed(startedAt: .now)
             timer = Timer(on: host.loop) { [unowned self] in pollAgentReports() }
             timer?.arm(.zero)
         }
