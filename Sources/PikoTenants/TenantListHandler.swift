@@ -62,7 +62,8 @@ final class TenantListHandler {
                     tenant: tenant, hasConnected: store.withRegistry { $0.hasConnected(tenant) },
                     isRevoked: [tenant.id, TokenIdentifiers.revocationName(ofTenant: tenant.id)].contains(
                         where: host.isRevoked),
-                    silent: silent, gossiped: gossiped[tenant.id] ?? [])
+                    silent: silent, gossiped: gossiped[tenant.id] ?? [],
+                    showsDetails: withTokens && AgentDetails.areRequested(by: request.query))
             }
 
             let directory = host.directory

@@ -28,6 +28,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     /// A successor takes it over, so that both listeners together keep one limit.
     let bandwidth: BandwidthLimiter
     private var ownsBandwidth = true
+    private var throttling: ThrottleMonitor?
     private var health: HealthCheck?
     /// Why the last dial to the server failed; nil once a tunnel has opened.
     private var lastFailure: DialFailure?
@@ -208,6 +209,9 @@ final class AgentListener: UpstreamTunnelsHandler {
             }
         }
         bandwidth.limit = limit
+        throttling = nil
+        guard bandwidth.isLimited else { return }
+        throttling = ThrottleMonitor(bandwidth, on: owner.loop) { [unowned self] in tunnels?.reportThrottling() }
     }
 
     private func abortSessions(_ reason: StaticString) {
@@ -234,6 +238,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         let server = ServerDialSettings(connect, tls: owner.tls.server?.source)
         var settings = UpstreamTunnelSettings(endpointID: configuration.endpointID, server)
         settings.tenantID = connect.tenantID
+        settings.label = connect.name
         settings.machineID = owner.credential?.machineID ?? ""
         settings.tunnels = connect.tunnels
         settings.lanes = connect.lanes
@@ -318,6 +323,7 @@ final class AgentListener: UpstreamTunnelsHandler {
     func end() {
         replacement = nil
         expiry = nil
+        throttling = nil
         health?.stop()
         service.outages?.stop()
         tunnels?.stop()
@@ -569,6 +575,7 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnelsDidEnd(_ tunnels: UpstreamTunnels) {
         self.tunnels = nil
+        throttling = nil
         health?.stop()
         service.outages?.stop()
         owner.listenerDidEnd(self)

@@ -26,7 +26,7 @@ struct StatusAgents: KeyedCommand {
                 open requests, round-trip time, node, and the token's subject and id. With --forward ID: only
                 the tunnels of node ID.
                 """,
-            page: "agents?with=standby", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey],
+            page: "agents?with=standby&details=true", pageOfOne: "upstream/agents", keys: [StatusConfiguration.allKey],
             format: .table
         ).run(arguments) { $1.showsAll ? $0 : $0.connectedAgents }
     }

@@ -13,16 +13,27 @@ extension TenantCommand {
         func run(_ arguments: [String]) throws {
             let help = CommandHelp(
                 usage: "server tenant show ID [flags]",
-                about: "Shows a tenant, its recorded tokens, and the agents that use each now.")
+                about: "Shows a tenant, its recorded tokens, and its connected agents.")
             let query = try TenantAdminRequest(
                 arguments, keys: TenantCommandConfiguration.keys, help: help, takesID: true, scope: .read)
-            let answer = try query.send("GET")
+            let answer = try query.send("GET", path: "/tenants/\(query.id)?details=true")
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
             query.warnOfSilentNodes(in: answer)
 
             let tenant = YAMLNode(content: .sequence([List().makeTableRow(for: answer)])).printed(as: .table)
             let tokens = (answer["tokens"]?.items ?? []).map(makeTableRow)
-            throw CommandExit.text("\(tenant)\n\n\(formatSection("Recorded tokens", rows: tokens))")
+            var sections: [String] = [tenant, formatSection("Recorded tokens", rows: tokens)]
+            let agents: [YAMLNode] = (answer["connected_agents"]?.items ?? []).map(makeAgentRow)
+            if !agents.isEmpty { sections.append(formatSection("Connected agents", rows: agents)) }
+            throw CommandExit.text(sections.joined(separator: "\n\n"))
+        }
+
+        private func makeAgentRow(for agent: YAMLNode) -> YAMLNode {
+            .tableRow([
+                ("id", String(agent.shown("id").prefix(6))), ("label", agent.shown("label")),
+                ("addr", agent.shown("addr")), ("version", agent.shown("version")),
+                ("throttled", agent["throttled"] == nil ? "" : "by its bandwidth_limit"),
+            ])
         }
 
         private func makeTableRow(for token: YAMLNode) -> YAMLNode {

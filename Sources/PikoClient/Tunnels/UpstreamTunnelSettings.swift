@@ -10,6 +10,8 @@ public struct UpstreamTunnelSettings: Sendable {
     public var server: ServerDialSettings
     /// Empty for no tenant.
     public var tenantID = ""
+    /// See `AgentLabel`; empty for none.
+    package var label = ""
     /// The number of tunnels to different nodes, if the cluster has that many.
     public var tunnels = 1
     /// The maximum number of lanes of each tunnel.
@@ -154,6 +156,7 @@ public struct UpstreamTunnelSettings: Sendable {
         (handshake.listener, handshake.process) = (String(listener, radix: 16), Self.agent)
         (handshake.connected, handshake.visited) = (connected, visited)
         handshake.supports = [.sharingNotices, .certificateNotices, .keyNotices, .renewal]
+        handshake.label = label
         handshake.lock = ProcessLifetimeLock.own
         if !machineID.isEmpty { handshake.machineID = machineID }
         handshake.isExclusive = isExclusive

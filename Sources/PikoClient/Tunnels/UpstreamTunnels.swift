@@ -386,6 +386,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         for tunnel in receivers.suffix(error.isSessionError ? 1 : .max) { tunnel.send(.error(error)) }
     }
 
+    package func reportThrottling() { send(.throttled) }
+
     private func send(_ notice: TunnelNotice) { for tunnel in tunnels { tunnel.send(notice) } }
 
     private func tellHealth(_ tunnel: Tunnel) {

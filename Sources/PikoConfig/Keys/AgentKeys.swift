@@ -39,6 +39,7 @@ extension AgentConfiguration {
                 Secret that identifies a device without persistent storage, such as a read-only container. Generate \
                 32 random characters for each device.
                 """),
+            .init("name", \.name, .agentLabel, "A label for this machine, which the server's operator sees."),
             ConfigurationKey("tenant_id", \.tenantID, .nodeID, "Tenant of the token.").live(),
             .init(
                 "timeout", \.timeout, .positiveDuration,

@@ -109,6 +109,11 @@ extension ValueType<Bool> {
 extension ValueType<String> {
     static var text: Self { Self("TEXT", "a text", read: { $0 }, write: { $0 }) }
 
+    static var agentLabel: Self {
+        let expected: String = "at most \(AgentLabel.maxLength) characters, without control characters"
+        return Self("TEXT", expected, read: { AgentLabel.isValid($0.trimmed) ? $0.trimmed : nil }, write: { $0 })
+    }
+
     static var healthTarget: Self {
         let read = { (text: String) in text.isEmpty || HealthTarget(text) != nil ? text : nil }
         return Self("PATH", "a path such as /healthz, a URL or tcp", read: read, write: { $0 })

@@ -14,7 +14,7 @@ extension AgentListHandler {
     ) {
         collectLocalTunnels(of: request.query["endpoint_id"]) { [node] parts in
             builder.run(
-                { Self.makePage(of: parts.flatMap { $0 }, query: list, showsStandby: true, for: request, on: node) },
+                { Self.makePage(of: parts.flatMap { $0 }, query: list, isLocal: true, for: request, on: node) },
                 then: answer)
         }
     }
@@ -49,10 +49,7 @@ extension AgentListHandler {
                         rows += Self.offlineRows(of: endpoint, besides: rows, areAll: !isDivided, on: node).filter {
                             row in silent.isEmpty || !node.directory.read { $0.isConnected(row.fleetPart, to: silent) }
                         }
-                        // Clients generated from openapi.json may reject a new field, so they have to ask for it.
-                        return Self.makePage(
-                            of: rows, rest: rest, query: list, showsStandby: request.query["with"] == "standby",
-                            for: request, on: node)
+                        return Self.makePage(of: rows, rest: rest, query: list, isLocal: false, for: request, on: node)
                     }, then: answer)
             }
         }
@@ -86,22 +83,25 @@ extension AgentListHandler {
     /// Filters the rows and returns one page, sorted by endpoint and then oldest first.
     private static func makePage(
         of rows: [TunnelStatusRow], rest: PeerPages = PeerPages(), query list: ListQuery,
-        showsStandby: Bool, for request: AdminRequest, on node: ServerNode
+        isLocal: Bool, for request: AdminRequest, on node: ServerNode
     ) -> HTTPResponse {
         func cursor(of row: TunnelStatusRow) -> String {
             "\(row.endpoint)\n\(row.since ?? "~")\n\(row.node ?? "")\n\(row.addr ?? "")\n\(row.name ?? "")"
         }
 
         let found = rows.filter {
-            list.searchTermMatches([$0.endpoint, $0.name, $0.addr, $0.version, $0.node, $0.tenant])
+            list.searchTermMatches([$0.endpoint, $0.name, $0.addr, $0.version, $0.node, $0.tenant, $0.label])
         }
         var page = list.page(of: rowsNearPage(in: found, query: list), cursor: cursor)
         page.total = found.count
         rest.complete(&page, cursor: cursor)
 
         let marked = EndpointExposureSnapshot(node).markingPublicRows(node.markingAgentsThatNeedOldKeys(page.rows))
+        // Clients generated from openapi.json may reject a new field, so they have to ask for it.
+        let standby = isLocal || request.query["with"] == "standby"
+        let details = isLocal || AgentDetails.areRequested(by: request.query)
         return .paginated(page, for: request.query) { _ in
-            .list(marked.map { $0.withStatus(in: node.directory).json(showsStandby: showsStandby) })
+            .list(marked.map { $0.withStatus(in: node.directory).json(showsStandby: standby, showsDetails: details) })
         }
     }
 

@@ -30,6 +30,8 @@ package struct AgentHandshake: Sendable {
     var resumeTimeout: TimeAmount = .minutes(2)
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
+    /// Its `connect.name`; empty if it has none.
+    var label = ""
     /// What the agent's token or login permits; nil if the port requires no authentication.
     package var grant: TokenGrant?
     /// Whether the request had credentials, even if the port ignored them.
@@ -76,6 +78,7 @@ package struct AgentHandshake: Sendable {
         }
         process = request.process.flatMap { UInt64($0, radix: 16) }
         if grant?.identity == nil { tenant = grant?.bearer.tenant ?? request.tenant }
+        label = request.label
         isUDP = request.service == .udp
         isExclusive = request.isExclusive
         isStandby = request.isStandby
@@ -94,6 +97,7 @@ package struct AgentHandshake: Sendable {
         if let endpoint { line.add("endpoint_id", endpoint) }
         if let shownAddress { line.add("peer", shownAddress) }
         if !version.isEmpty { line.add("version", version) }
+        if !label.isEmpty { line.add("label", label) }
         if let bearer {
             line.add("name", bearer.name)
             line.add(subjectOf: bearer.workload)
@@ -115,6 +119,7 @@ extension FleetAgent {
         self.address = address
         tenant = handshake.tenant
         version = handshake.version
+        details.label = handshake.label
         endpoints = [endpoint]
     }
 

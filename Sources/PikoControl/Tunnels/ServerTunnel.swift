@@ -85,6 +85,9 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Each answer takes the lock of the directory, so the agent gets to send no more of them than it was asked for.
     private var openQuestions = 0
     private var lastDialError: (error: EngineError, at: Deadline)?
+    private var throttledUntil: Deadline = .distantPast
+    /// Whether the agent has waited for its bandwidth limit in the last minute. Only the status pages read it.
+    var isThrottled: Bool { Deadline.now < throttledUntil }
     /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
     private(set) var isEndAnnounced = false
     let condition = ServiceHealthTracker()
@@ -352,6 +355,7 @@ final class ServerTunnel: TunnelSessionHandler {
             registry.set(id, unresponsiveTargets: condition.unresponsiveTargets)
         case .error(let error) where error.kind == .serviceDial:
             lastDialError = (EngineError(code: -Int32(error.number)), .now)
+        case .throttled: throttledUntil = Deadline.now + .minutes(1)
         case .lock:
             guard openQuestions > 0 else { return }
             openQuestions -= 1

@@ -78,6 +78,7 @@ extension ServerTunnel {
         part.isOnline = !isSilent
         part.since = (isSilent ? WallTime.now : connectedAt).rounded(.down)
         part.load = load
+        part.details.isThrottled = isThrottled
         if let bearer = agent.bearer, bearer.digest != nil { part.tokenIDs = [bearer.tokenID] }
         part.roundTrip = measureRoundTrip()
         return part

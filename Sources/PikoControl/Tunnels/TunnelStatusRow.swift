@@ -58,6 +58,10 @@ struct TunnelStatusRow: Decodable, Sendable {
     var standby: Bool?
     /// The subject in the token of a workload. It is not stored.
     private var workloadSubject: String?
+    private(set) var label: String?
+    /// It is not stored.
+    private var throttled: Bool?
+    private var details: AgentDetails { AgentDetails(label: label ?? "", isThrottled: throttled == true) }
 
     /// The value of `signedBy` for tokens that a public key or a key set has verified, and for logins.
     static let otherSigner = "other"
@@ -72,7 +76,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         case name, key
         case lastSeen = "last_seen"
         case tenant = "tenant_id"
-        case packets, standby
+        case packets, standby, label, throttled
         case signedBy = "signed_by"
         case workloadSubject = "workload_subject"
     }
@@ -96,6 +100,8 @@ struct TunnelStatusRow: Decodable, Sendable {
         workloadSubject = tunnel.agent.bearer?.workload?.subject
         tenant = tunnel.permit.tenant
         standby = tunnel.agent.isStandby ? true : nil
+        label = tunnel.agent.label
+        throttled = tunnel.isThrottled
         signedBy = tunnel.agent.bearer.map { $0.signer ?? Self.otherSigner }
     }
 
@@ -112,14 +118,19 @@ struct TunnelStatusRow: Decodable, Sendable {
     }
 
     /// The row as JSON. An online endpoint gets only the first status field, so that the usual table fits a terminal.
-    func json(showsStandby: Bool) -> JSONValue {
+    func json(showsStandby: Bool, showsDetails: Bool) -> JSONValue {
         let role: [(String, JSONValue)] = showsStandby && standby == true ? [("standby", .flag(true))] : []
         let state = status?.jsonFields { .text(ISO8601.format($0)) } ?? []
         let workload: [(String, JSONValue)] = workloadSubject.map { [("workload_subject", .text($0))] } ?? []
-        return .object(fields + workload + role + Array(state.prefix(status?.state == .online ? 1 : state.count)))
+        let shownState = Array(state.prefix(status?.state == .online ? 1 : state.count))
+        let shownDetails: [(String, JSONValue)] = showsDetails ? details.fields : []
+        return .object(fields + workload + role + shownState + shownDetails)
     }
 
-    var storedJSON: JSONValue { .object(fields + (process.map { [("agent_id", JSONValue.text($0))] } ?? [])) }
+    var storedJSON: JSONValue {
+        let id: [(String, JSONValue)] = process.map { [("agent_id", .text($0))] } ?? []
+        return .object(fields + AgentDetails(label: details.label).fields + id)
+    }
 
     private var fields: [(String, JSONValue)] {
         func text(_ text: String?) -> JSONValue { text.map { .text($0) } ?? .null }
@@ -149,6 +160,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         part.tenant = tenant ?? ""
         part.address = address
         part.version = version ?? ""
+        part.details = details
         part.isOnline = since != nil
         let time = (since ?? lastSeen).flatMap { try? Date($0, strategy: .iso8601) }
         part.since = WallTime(unixSeconds: max(time?.timeIntervalSince1970 ?? 0, 0)).rounded(.down)

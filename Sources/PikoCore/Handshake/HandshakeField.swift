@@ -28,6 +28,7 @@ struct HandshakeField {
     static let heartbeat = Self("x-piko-heartbeat")
     static let hosts = Self("x-piko-hosts")
     static let keyNotes = Self("x-piko-key-notes")
+    static let label = Self("x-piko-label")
     static let lane = Self("x-piko-lane")
     static let lanes = Self("x-piko-lanes")
     static let large = Self("x-piko-large")

@@ -19,6 +19,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     /// A random id of the agent's process. It keeps the node from reporting a conflict between two tunnels of one
     /// agent.
     public var process: String?
+    /// See `AgentLabel`; empty if the agent has none.
+    public var label = ""
     /// The kernel lock that the agent's process holds until it exits; nil if it has none.
     public var lock: AgentLivenessLock?
     /// How long the agent's process has been running. Only a new process can replace a lost agent. From a forward that
@@ -88,6 +90,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         tenant = fields.text(.tenant) ?? ""
         listener = fields.text(.listener)
         process = fields.text(.agent)
+        label = fields.text(.label).map(AgentLabel.parse) ?? ""
         lock = fields.printableText(.lock).flatMap { AgentLivenessLock($0) }
         uptime = fields.text(.uptime, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         dialled = fields.text(.dialled, limit: 128)
@@ -138,6 +141,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.datagrams, if: offersDatagrams)
         writer.add(.listener, value: listener)
         writer.add(.agent, value: process)
+        writer.add(.label, value: label.isEmpty ? nil : PercentEncoding.pathSegment(label))
         writer.add(.lock, value: lock)
         writer.add(.uptime, value: uptime?.milliseconds)
         writer.add(.dialled, value: dialled)

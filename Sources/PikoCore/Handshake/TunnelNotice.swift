@@ -17,6 +17,8 @@ public enum TunnelNotice: Equatable, Sendable {
     case tokenExpires
     /// The listener wants tunnels to several nodes, but its dials keep reaching the same one. Or that has ended.
     case oneNodeOnly, enoughNodes
+    /// The listener has been waiting for its bandwidth limit. It repeats this while that lasts.
+    case throttled
     case health(ServiceHealth)
     case outage(ServiceOutageReport)
     case error(AgentError)
@@ -51,6 +53,7 @@ public enum TunnelNotice: Equatable, Sendable {
         row(38, .health(.withdrawn), needs: .anyNotice),
         row(39, .oneNodeOnly, needs: .anyNotice),
         row(40, .enoughNodes, needs: .anyNotice),
+        row(41, .throttled, needs: .anyNotice),
         row(64, .health(.unchecked), needs: .reasons, or: .fails(503)),
         row(65, .health(.unresolved), needs: .reasons, or: .refuses),
         row(66, .health(.noRoute), needs: .reasons, or: .refuses),

@@ -183,6 +183,8 @@ public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Se
     public var headers = ConnectHeaders()
     /// The secret of a device that can keep nothing. Empty: it keeps one in a file.
     public var deviceID = ""
+    /// See `AgentLabel`. Empty: not sent.
+    public var name = ""
     /// Sent as `x-piko-tenant-id`. Empty: not sent.
     public var tenantID = ""
     /// Timeout for each attempt to connect, at most 10 s. With `once`, the timeout for all attempts together.

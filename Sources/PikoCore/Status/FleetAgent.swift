@@ -59,6 +59,29 @@ public struct RateMeter: Sendable {
     }
 }
 
+/// What an agent reports for its operator's support.
+public struct AgentDetails: Equatable, Sendable {
+    /// See `AgentLabel`; empty if it has none.
+    public var label: String
+    /// Whether it has waited for a bandwidth limit in the last minute.
+    public var isThrottled: Bool
+
+    public init(label: String = "", isThrottled: Bool = false) {
+        self.label = label
+        self.isThrottled = isThrottled
+    }
+
+    /// Clients that were generated from an earlier openapi.json may reject new fields, so they have to ask for these.
+    public static func areRequested(by query: QueryFields) -> Bool { query["details"] == "true" }
+
+    public var fields: [(String, JSONValue)] {
+        var fields: [(String, JSONValue)] = []
+        if isThrottled { fields.append(("throttled", .flag(true))) }
+        if !label.isEmpty { fields.append(("label", .text(label))) }
+        return fields
+    }
+}
+
 /// The common representation of an agent process. Handshakes, rows of the shared table and peers' lists are converted
 /// to it. The directory, the fleet table, events and problems use only this type.
 public struct FleetAgent: Equatable, Sendable {
@@ -79,6 +102,7 @@ public struct FleetAgent: Equatable, Sendable {
     public var endpoints: Set<String> = []
     public var nodes: Set<String> = []
     public var load = TunnelLoad()
+    public var details = AgentDetails()
     /// The ids of the tenants' tokens in its open tunnels.
     public var tokenIDs: Set<String> = []
     /// Only the node with the tunnel knows its owner, and all names under which it can be revoked.
@@ -120,6 +144,8 @@ public struct FleetAgent: Equatable, Sendable {
         nodes.formUnion(part.nodes)
         tokenIDs.formUnion(part.tokenIDs)
         load.add(part.load)
+        details.label = max(details.label, part.details.label)
+        details.isThrottled = details.isThrottled || part.details.isThrottled
     }
 
     /// - Parameter shown: the endpoints to name.
@@ -136,7 +162,7 @@ public struct FleetAgent: Equatable, Sendable {
     /// The form in which nodes exchange it.
     public var json: JSONValue {
         let tokens: [(String, JSONValue)] = tokenIDs.isEmpty ? [] : [("token_ids", .list(tokenIDs.map { .text($0) }))]
-        return .object(jsonFields(endpoints: Array(endpoints)) + tokens)
+        return .object(jsonFields(endpoints: Array(endpoints)) + tokens + details.fields)
     }
 
     public init?(_ json: JSONValue) {
@@ -157,6 +183,8 @@ public struct FleetAgent: Equatable, Sendable {
         endpoints = texts("endpoints")
         nodes = texts("nodes")
         tokenIDs = texts("token_ids")
+        details.label = text("label")
+        if case .flag(true)? = json["throttled"] { details.isThrottled = true }
         load.open = number("open")
         load.bytes = number("bytes")
         load.bytesPerSecond = number("bytes_per_second")

@@ -65,12 +65,14 @@ public struct FleetQuery: Sendable {
     package let list: ListQuery
     public let selection: FleetFilter
     let state: StateFilter?
+    let showsDetails: Bool
     private(set) var column = SortColumn.name
     private(set) var isDescending = false
 
     public init(_ query: QueryFields) throws(InvalidParameter) {
         list = try ListQuery(query)
         selection = FleetFilter(query)
+        showsDetails = AgentDetails.areRequested(by: query)
         state = try query.parseEnumParameter("state")
         guard let text = query["sort"], !text.isEmpty else { return }
         isDescending = text.hasPrefix("-")
@@ -96,7 +98,7 @@ public struct FleetQuery: Sendable {
 
     /// Whether the agent matches `search`.
     package func finds(_ agent: FleetAgent) -> Bool {
-        list.searchTermMatches([agent.name, agent.tenant, agent.address, agent.version])
+        list.searchTermMatches([agent.name, agent.tenant, agent.address, agent.version, agent.details.label])
             || list.searchTermMatches(Array(agent.endpoints))
     }
 
@@ -185,7 +187,8 @@ public struct FleetTable: Sendable {
             let shown =
                 agent.isOnline
                 ? Self.status(of: agent, endpointStatus: status) : Self.offlineStatus(of: agent, endpointStatus: status)
-            return .object(agent.jsonFields(endpoints: named) + more + shown.jsonFields())
+            let details = query.showsDetails ? agent.details.fields : []
+            return .object(agent.jsonFields(endpoints: named) + more + shown.jsonFields() + details)
         }
 
         return [

@@ -3,7 +3,7 @@
 
 import {ask, askCluster, askProblems, nodeName, sum} from './cluster.js';
 import {bytes, capital, command, count, day, duration, figure, href, joined, link, linkTo, make, none, protocols, quoted, rate, roundTrip, section, status, table} from './elements.js';
-import {accessMark, agentName, agentSteps, agentTable, endpointTable, excerpt, processID, serverURL, silentNodes, tenantStatus, usage, versions} from './lists.js';
+import {accessMark, agentName, agentStatus, agentSteps, agentTable, endpointTable, excerpt, processID, serverURL, silentNodes, tenantStatus, usage, versions} from './lists.js';
 import {lastHour, problemList} from './overview.js';
 import {proposeRestoring, proposeRevoking, proposeSuspending} from './revocations.js';
 import {askSessions, sessionExcerpt} from './sessions.js';
@@ -14,7 +14,7 @@ const maxRows = 10;
 /** The data sources of a detail page. `scope` is the query parameter for its tenant, agent or endpoint. */
 const sourcesOf = (scope) => ({
   cluster: () => askCluster({...scope, limit: maxRows}),
-  fleet: () => ask('status/fleet', {...scope, limit: maxRows}),
+  fleet: () => ask('status/fleet', {...scope, limit: maxRows, details: true}),
   problems: () => askProblems({...scope, limit: maxRows}),
 });
 
@@ -156,10 +156,10 @@ export function agentView(id, {name = '', tenant_id: tenant}) {
         ? make('button', {onclick: () => proposeSuspending(agent.tenant_id)}, 'Suspend tenant')
         : make('button', {onclick: () => proposeRevoking(agent.name)}, 'Revoke'));
       return [
-        head('agents', [agentName(agent), ' ', make('span', {}, processID(agent))], status(agent), action),
+        head('agents', [agentName(agent), ' ', make('span', {}, processID(agent))], agentStatus(agent), action),
         silentNodes(fleet), ownProblems(problems),
         facts({
-          Tenant: agent.tenant_id && linkTo('tenants', agent.tenant_id), Address: agent.addr, Version: versions([agent.version], agent.outdated),
+          Tenant: agent.tenant_id && linkTo('tenants', agent.tenant_id), Label: agent.label, Address: agent.addr, Version: versions([agent.version], agent.outdated),
           Protocol: protocols(agent), 'Round trip': roundTrip(agent), 'Open connections': agent.online && figure(agent.open), Traffic: traffic(agent),
           Nodes: agent.online && agent.nodes.map(nodeName).join(', '),
         }),

@@ -63,11 +63,13 @@ export const agentName = (agent) => agent.name || agent.endpoints[0] || agent.ad
 /** A short process id that distinguishes agents with the same token. Piko 0.9 reports none. */
 export const processID = ({id}) => /^[\da-f]+$/.test(id) ? id.slice(0, 6) : '';
 
+export const agentStatus = (agent) => [status(agent), below(agent.throttled && 'Throttled by its bandwidth limit')];
+
 const agentColumns = [
   {title: 'Agent', className: 'name', sort: 'name', cell: (agent) => [
-    link(href('agents', {name: agentName(agent), tenant_id: agent.tenant_id}, agent.id), agentName(agent), ' ', make('code', {}, processID(agent))), below(agent.addr)]},
+    link(href('agents', {name: agentName(agent), tenant_id: agent.tenant_id}, agent.id), agentName(agent), ' ', make('code', {}, processID(agent))), below(agent.label), below(agent.addr)]},
   tenantColumn,
-  {title: 'State', className: 'status', sort: 'last_seen', cell: status},
+  {title: 'State', className: 'status', sort: 'last_seen', cell: agentStatus},
   {title: 'Endpoints', className: 'text', sort: '-endpoints', cell: (agent) => linksTo('endpoints', agent.endpoints.slice(0, 2), agent.endpoint_count)},
   protocolColumn,
   {title: 'Version', className: 'wide text', sort: 'version', cell: (agent) => versions([agent.version], agent.outdated)},
@@ -176,7 +178,7 @@ export const tenantsView = (parameters) => ({
 });
 
 export const agentsView = (parameters) => ({
-  sources: {page: () => ask('status/fleet', query(parameters)), node: askNode},
+  sources: {page: () => ask('status/fleet', {...query(parameters), details: true}), node: askNode},
   render({page, node, hasTenants}) {
     if (!page || !node) return heading('agents', parameters);
     if (!page.found && isUnfiltered(parameters)) return [heading('agents', parameters), firstAgent(node, hasTenants)];
@@ -219,7 +221,7 @@ export function searchView({search = ''}) {
   const first = {search, limit: 8};
   return {
     sources: {
-      tenants: () => ask('status/tenants', first), agents: () => ask('status/fleet', first), endpoints: () => askCluster(first),
+      tenants: () => ask('status/tenants', first), agents: () => ask('status/fleet', {...first, details: true}), endpoints: () => askCluster(first),
       sessions: () => askSessions(first),
     },
     render: ({tenants, agents, endpoints, sessions}) => [

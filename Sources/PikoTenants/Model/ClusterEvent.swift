@@ -39,12 +39,14 @@ enum ClusterEvent: Equatable, Sendable {
         .list(texts.sorted().map { .text($0) })
     }
 
-    static func json(_ agent: FleetAgent) -> JSONValue {
-        .object([
+    static func json(_ agent: FleetAgent) -> JSONValue { .object(fields(of: agent)) }
+
+    static func fields(of agent: FleetAgent) -> [(String, JSONValue)] {
+        [
             ("id", .text(agent.id)), ("name", .text(agent.name)), ("tenant_id", .text(agent.tenant)),
             ("addr", .text(agent.address)), ("version", .text(agent.version)),
             ("since", .number(agent.since.wholeUnixSeconds)),
             ("endpoints", sortedList(agent.endpoints)),
-        ])
+        ]
     }
 }

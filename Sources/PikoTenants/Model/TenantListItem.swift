@@ -22,6 +22,7 @@ struct TenantListItem {
     var statuses: [String: EndpointStatus] = [:]
     /// The recorded tokens; nil in a list of tenants.
     var tokens: [JSONValue]?
+    var showsDetails = false
 
     private func state(isOnline: Bool) -> State {
         if isRevoked { return .revoked }
@@ -43,12 +44,16 @@ struct TenantListItem {
             statuses[endpoint] = .longOffline
         }
 
-        let fields: [(String, JSONValue)] = [
+        var fields: [(String, JSONValue)] = [
             ("id", .text(tenant.id)), ("state", .text(state.rawValue)), ("agents", .number(UInt64(online.count))),
             ("versions", list(shown.map(\.version))), ("endpoints", list(shown.flatMap(\.endpoints) + gossiped)),
             ("limits", tenant.limits.json), ("silent", list(silent)), EndpointStatus.endpointStatesField(statuses),
             ("display_name", .text(tenant.displayName)),
         ]
+        if showsDetails {
+            let rows = online.sorted { $0.id < $1.id }.map { ClusterEvent.fields(of: $0) + $0.details.fields }
+            fields.append(("connected_agents", .list(rows.map { .object($0) })))
+        }
         return .object(fields + (tokens.map { [("tokens", JSONValue.list($0))] } ?? []))
     }
 }
