@@ -63,6 +63,13 @@ struct AlertScheduler: Sendable {
     /// The endpoints that need a successful request before their problem counts as resolved.
     var watchedEndpoints: [String] { tracked.values.flatMap(\.scope.watchedEndpoints) }
 
+    /// What the alert is about; nil if it counts other messages.
+    func scope(of alert: PendingAlert) -> ProblemScope? {
+        if case .found(let problem) = alert.message { return ProblemScope(problem) }
+        guard case .solved = alert.message, let name = alert.records.keys.first else { return nil }
+        return tracked[name]?.scope ?? ProblemScope(name: name)
+    }
+
     /// Tracks how long each problem has lasted. Every node calls this, because any node may become the sender of
     /// alerts.
     /// - Parameter sent: the stored records of delivered alerts, by problem name.

@@ -54,8 +54,10 @@ struct Webhook: Equatable, Sendable {
 
     /// Returns the fields of the webhook's JSON body, in order.
     /// - Parameter node: the node that sends the message.
-    func jsonFields(of message: AlertMessage, from node: String) -> [(name: String, value: String)] {
-        let text = formatChatText(of: message, from: node)
+    func jsonFields(of message: AlertMessage, from node: String, tenants: [String] = [])
+        -> [(name: String, value: String)]
+    {
+        let text = formatChatText(of: message, from: node, tenants: tenants)
         switch service {
         case .slack: return [("text", text)]
         case .discord: return [("content", text)]
@@ -81,15 +83,17 @@ struct Webhook: Equatable, Sendable {
     /// The maximum length of a message in UTF-16 code units. Slack splits longer ones, and old Mattermost refuses them.
     var maxLength: Int { service == .discord ? 2_000 : 4_000 }
 
-    private func formatChatText(of message: AlertMessage, from node: String) -> String {
+    private func formatChatText(of message: AlertMessage, from node: String, tenants: [String]) -> String {
+        let names = ClusterProblemList.formatNameList(tenants)
+        let owners = tenants.isEmpty ? "" : " \(tenants.count == 1 ? "Tenant" : "Tenants"): \(names)."
         let text =
             switch message {
             case .found(let problem):
                 [
-                    problem.what, problem.why, problem.nodes.byID.isEmpty ? "" : "\(problem.nodes.text).",
+                    problem.what + owners, problem.why, problem.nodes.byID.isEmpty ? "" : "\(problem.nodes.text).",
                     problem.advice, problem.command,
                 ].joined(separator: " ")
-            case .solved(let text): "Solved: \(text)"
+            case .solved(let text): "Solved: \(text)\(owners)"
             case .more(let count): "There are \(count) more messages. See them with: piko server status problems"
             }
 

@@ -147,7 +147,19 @@ final class WebhookAlertSender {
     private func sendNextQueuedAlert() {
         guard exchange == nil, let hook, let planned = queue.first, let message = planned.message else { return }
 
-        var fields = hook.jsonFields(of: message, from: node.id).map { ($0.name, JSONValue.text($0.value)) }
+        let scope = plan.scope(of: planned)
+        let configured = host.configuration.upstream.tenants.map(\.id)
+        let resolver = EndpointTenantResolver(host.directory.snapshot, configured: configured)
+        let tenants = scope?.affectedTenants(tenantOfEndpoint: resolver.tenant(of:)) ?? []
+
+        var fields = hook.jsonFields(of: message, from: node.id, tenants: tenants).map {
+            ($0.name, JSONValue.text($0.value))
+        }
+        if hook.service == .other, let scope {
+            if case .solved = message { fields.append(("kind", .text(scope.kind?.rawValue ?? ""))) }
+            // Without tenants, all values stay texts, as receivers may expect.
+            if !tenants.isEmpty { fields.append(("tenants", .list(tenants.map { .text($0) }))) }
+        }
         if hook.forbidsMentions { fields.append(("allowed_mentions", .object([("parse", .list([]))]))) }
 
         var request = HTTPClientRequest(url: hook.server, target: hook.target, timeout: Self.timeout)

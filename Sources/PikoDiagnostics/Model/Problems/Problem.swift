@@ -130,12 +130,16 @@ struct ProblemScope: Sendable {
     let subject: String
     let names: Set<String>
     let endpoints: Set<String>
+    private var tenants: Set<String> = []
+    private var isOfCluster = false
 
     init(_ problem: Problem) {
         kind = problem.kind
         subject = problem.subject
         names = Set(problem.covered + [problem.name])
         endpoints = Set(problem.endpoints)
+        tenants = problem.tenants
+        isOfCluster = problem.isOfCluster
     }
 
     /// Reconstructs the scope from a stored problem name, which is all that is left after a restart.
@@ -156,6 +160,12 @@ struct ProblemScope: Sendable {
 
     /// The endpoints that need a successful request before the problem counts as resolved.
     var watchedEndpoints: Set<String> { kind == .requestsFail || kind == .requestsUnanswered ? endpoints : [] }
+
+    /// The affected tenants, sorted; none if the problem is the cluster's.
+    func affectedTenants(tenantOfEndpoint: (String) -> String?) -> [String] {
+        guard !isOfCluster else { return [] }
+        return (tenants.isEmpty ? Set(endpoints.compactMap(tenantOfEndpoint)) : tenants).sorted()
+    }
 
     /// Whether `other` is of the same kind, and affects only a subset of this scope.
     func contains(_ other: ProblemScope) -> Bool {
