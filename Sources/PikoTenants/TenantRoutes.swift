@@ -72,7 +72,8 @@ final class TenantRoutes {
         }
 
         let respond = { [self] (outcome: TableBroadcast.DeliveryReport) in
-            let token = signToken(for: tenant, issuedAt: max(now, tenant.notBefore), expiry: change.expiry)
+            let issuedAt = max(now, tenant.notBefore)
+            let token = change.issuesToken ? signToken(for: tenant, issuedAt: issuedAt, expiry: change.expiry) : nil
             let tokenID = token.flatMap { JOSEText(Array($0.utf8)) }.map(TokenID.compute)
             writeAuditLine(old == nil ? "tenant added" : "tenant changed", tenant: id, token: tokenID, request: request)
             var warnings = warnings(about: outcome) + exposures

@@ -34,6 +34,9 @@ struct TenantCommand: Command {
             if let format = query.format { throw CommandExit.text(answer.printed(as: format)) }
 
             query.printWarnings(in: answer)
+            if query.flags.omitsToken {
+                throw CommandExit.text("\(query.id) is \(answer["created"]?.text == "true" ? "added" : "updated").")
+            }
             if answer["token"]?.isNull == false {
                 printAgentCommand(for: query)
                 throw CommandExit.text(answer.shown("token"))
@@ -68,6 +71,7 @@ struct TenantCommand: Command {
             if let connections = flags.connections { limits.append(("connections", .number(UInt64(connections)))) }
             var fields = [("limits", JSONValue.object(limits))]
             if let name = flags.displayName { fields.append(("display_name", .text(name))) }
+            if flags.omitsToken { fields.append(("token", .flag(false))) }
             if let expiry = flags.expiry {
                 fields.append(("expiry", .text("\(max(TimeAmount(expiry).wholeSeconds, 1))s")))
             }

@@ -7,6 +7,7 @@ public struct TenantCommandConfiguration: Equatable, Sendable {
     public var server = StatusConfiguration()
     /// nil: the token is valid until it is revoked.
     public var expiry: Duration?
+    public var omitsToken: Bool = false
     /// nil: the tenant keeps the limit that it has.
     public var tunnels: Int?
     public var connections: Int?
@@ -31,6 +32,7 @@ public struct TenantCommandConfiguration: Equatable, Sendable {
             .init(
                 "expiry", \.expiry, makeOptionalValueType(ValueType<Duration>.positiveDuration),
                 "How long the token is valid, such as 30d or 1y. Default: until it is revoked."),
+            .init("no_token", \.omitsToken, .boolean, "Create no token, for example when you only change limits."),
             .init("limits.tunnels", \.tunnels, limit, "Maximum tunnels of the tenant per node. 0 means no limit."),
             .init(
                 "limits.connections", \.connections, limit,

@@ -11,6 +11,7 @@ struct TenantChange: Equatable {
     var displayName: String?
     /// How long the token is valid; nil: until it is revoked.
     var expiry: TimeAmount?
+    var issuesToken = true
 }
 
 extension TenantChange {
@@ -29,10 +30,22 @@ extension TenantChange {
             switch name {
             case "expiry": expiry = try Self.parseExpiry(value)
             case "display_name": displayName = try Self.parseDisplayName(value)
+            case "token": issuesToken = try Self.parseToken(value)
             case "limits": try parseLimits(value)
-            default: throw InvalidParameter("body", expected: "the fields limits, expiry and display_name", got: name)
+            default:
+                throw InvalidParameter("body", expected: "the fields limits, expiry, token and display_name", got: name)
             }
         }
+        guard issuesToken || expiry == nil else {
+            throw InvalidParameter("token", expected: "true, because expiry is set", got: "false")
+        }
+    }
+
+    private static func parseToken(_ value: JSONValue) throws(InvalidParameter) -> Bool {
+        guard case .flag(let isWanted) = value else {
+            throw InvalidParameter("token", expected: "true or false", got: value.text)
+        }
+        return isWanted
     }
 
     private static func parseDisplayName(_ value: JSONValue) throws(InvalidParameter) -> String {
