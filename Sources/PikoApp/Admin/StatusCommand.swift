@@ -44,7 +44,7 @@ struct StatusSessions: KeyedCommand {
                 agent, node, start, bytes from and to the client, and whether the session is interrupted. With
                 --forward ID: only the sessions in the tunnels of node ID.
                 """,
-            page: "sessions", pageOfOne: "upstream/sessions", format: .table
+            page: "sessions", pageOfOne: "upstream/sessions", keys: StatusConfiguration.filterKeys, format: .table
         ).run(arguments) { $1.output ?? .table == .table ? $0.sessionColumns : $0 }
     }
 }

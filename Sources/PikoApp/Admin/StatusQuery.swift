@@ -31,7 +31,8 @@ struct StatusQuery {
         if configuration.output == .table, format != .table {
             throw CommandExit.failure("--output: expected yaml or json, got \"table\"")
         }
-        let answer = try Self.ask(path, configuration, otherwise: pageOfOne.map { "/status/\($0)" })
+        let older = pageOfOne.map { configuration.addingFilters(to: "/status/\($0)") }
+        let answer = try Self.ask(configuration.addingFilters(to: path), configuration, otherwise: older)
         var shaped = try shape(try StatusAnswer.read(answer), configuration)
         if configuration.output ?? format == .table { shaped = TerminalNodeNames(configuration).adding(to: shaped) }
         throw CommandExit.text(shaped.printed(as: configuration.output ?? format))

@@ -23,6 +23,11 @@ public struct StatusConfiguration: Equatable, Sendable {
     public var showsAll = false
     /// The id of an unreachable node that was removed for good. Empty: none.
     public var dismiss = ""
+    /// The filters of `sessions`. Empty: all.
+    public var endpointID = ""
+    public var tenantID = ""
+    public var agentID = ""
+    public var search = ""
     /// nil: the command's own format.
     public var output: StatusFormat?
     /// The configuration of a server on this machine, whose secret signs the token.
@@ -60,6 +65,25 @@ public struct StatusConfiguration: Equatable, Sendable {
     /// The key of `agents`.
     public static var allKey: ConfigurationKey<Self> {
         .init("all", \.showsAll, .boolean, "Also show offline agents, and when they were last seen.")
+    }
+
+    /// The keys of `sessions`.
+    public static var filterKeys: [ConfigurationKey<Self>] {
+        let text = ValueType<String>.text.neverEmpty()
+        return [
+            .init("endpoint_id", \.endpointID, text, "Show only the sessions of this endpoint."),
+            .init("tenant_id", \.tenantID, text, "Show only the sessions of this tenant."),
+            .init("agent_id", \.agentID, text, "Show only the sessions of this agent process."),
+            .init("search", \.search, text, "Show only the sessions that contain this text, such as a subject."),
+        ]
+    }
+
+    /// Returns the path with the filters that are set.
+    public func addingFilters(to path: String) -> String {
+        let filters = [("endpoint_id", endpointID), ("tenant_id", tenantID), ("agent_id", agentID), ("search", search)]
+        var query: QueryFields = [:]
+        for (name, value) in filters where !value.isEmpty { query.append(name: name, value: value) }
+        return query.text.isEmpty ? path : query.appended(to: path)
     }
 
     /// The key of `problems`.

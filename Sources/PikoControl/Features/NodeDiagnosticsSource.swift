@@ -114,6 +114,11 @@ package final class NodeDiagnosticsSource {
         queryLoops({ ($0.metrics.endpoints?.parts ?? [:]).mapValues(transform) }, completion: completion)
     }
 
+    /// Counts the TCP sessions in this node's tunnels. Each session of the cluster is in one tunnel.
+    package func countSessions(completion: @escaping (Int) -> Void) {
+        queryLoops({ $0.tunnelSessionCount }, completion: { completion($0.reduce(0, +)) })
+    }
+
     /// Collects the protocols and the traffic of these endpoints' tunnels, by loop.
     package func collectLoad(of endpoints: [String], completion: @escaping ([[String: EndpointTunnelStats]]) -> Void) {
         let load: @Sendable (ServerLoop) -> [String: EndpointTunnelStats] = { server in

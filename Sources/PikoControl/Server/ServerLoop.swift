@@ -27,6 +27,8 @@ final class ServerLoop: EndingLoop {
     private(set) var tenantTunnels: [String: Set<UInt64>] = [:]
     /// The TCP connections, and who has opened them.
     private(set) var relays: [ObjectIdentifier: OpenRelay] = [:]
+    /// The relays of TCP sessions that end in a tunnel, not at a peer.
+    var tunnelSessionCount: Int { relays.values.count { !$0.isUDP && $0.tunnel != nil } }
     /// The connections in which agents open several tunnels.
     private(set) var sharedConnections: [UInt64: SharedConnection] = [:]
     let metrics: ProxyMetrics

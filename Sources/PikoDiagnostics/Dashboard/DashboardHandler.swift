@@ -78,19 +78,25 @@ final class DashboardHandler {
     func handleOverviewRequest(_ request: AdminRequest, completion: @escaping (HTTPResponse) -> Void) throws {
         let filter = try EndpointFilter(request.query)
         DashboardScopeFilter.resolve(request, on: host) { [self] scope in
-            collectCounters { [self] in
-                buildOverview(for: request, filter: filter, scope: scope, counters: $0, completion: completion)
+            collectCounters { [self] counters in
+                node.countSessions { [self] in
+                    buildOverview(
+                        for: request, filter: filter, scope: scope, counters: counters, sessions: $0,
+                        completion: completion)
+                }
             }
         }
     }
 
     private func buildOverview(
         for request: AdminRequest, filter: EndpointFilter, scope: DashboardScopeFilter,
-        counters: [String: TrafficCounts],
+        counters: [String: TrafficCounts], sessions: Int,
         completion: @escaping (HTTPResponse) -> Void
     ) {
         let traffic = lastMinute.lastMinuteTraffic(currentCounters: counters)
-        let own: [(String, JSONValue)] = [("total", totalsSinceStart(counters))]
+        let own: [(String, JSONValue)] = [
+            ("total", totalsSinceStart(counters)), ("sessions", .number(UInt64(sessions))),
+        ]
         let facts =
             makeNodeStatusFields(traffic: traffic, scope: scope) + own + makeOperatorFields(for: request)
 

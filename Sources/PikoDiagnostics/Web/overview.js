@@ -101,6 +101,7 @@ function nodeTable({nodes, version}) {
     {title: 'Node', className: 'name', cell: ({id, overview}) => [id, ' ', make('code', {}, nodeAddress(id)), below(isMixed && overview?.version)]},
     {title: 'State', cell: nodeState},
     {title: 'Tunnels', className: 'number', cell: counted('tunnels')},
+    {title: 'Sessions', className: 'number wide', cell: ({overview}) => overview?.sessions > 0 && figure(overview.sessions)},
     {title: 'Clients', className: 'number wide', cell: counted('clients')},
     {title: 'Req./min', className: 'number wide', cell: counted('requests')},
     {title: 'Errors', className: 'number bad', cell: ({overview}) => overview?.errors > 0 && figure(overview.errors)},
@@ -114,7 +115,8 @@ function nodeTable({nodes, version}) {
   const sorted = nodes.toSorted((a, b) => hasLeft(a) - hasLeft(b) || Boolean(a.overview) - Boolean(b.overview));
   // A long list of nodes scrolls, so that the overview still fits on one screen.
   const content = make('div', nodes.length > 5 ? {className: 'scrolls', tabIndex: 0} : {}, table(columns, sorted, (node) => node.id));
-  return section('Nodes', content, make('small', {}, summary));
+  const sessions = sum(nodes.map(({overview}) => overview?.sessions));
+  return section('Nodes', content, make('small', {}, sessions > 0 && [link(href('sessions'), count(sessions, 'open TCP session')), ', '], summary));
 }
 
 export const overviewView = () => ({

@@ -12,11 +12,14 @@ export async function askSessions(parameters) {
   return {...page, rows: page.rows.filter((row) => row.since), missing: page.rows.filter((row) => !row.since)};
 }
 
+/** An address. A long host name may wrap, but its end stays on one line with the port. */
+const address = (text) => text && [text.slice(0, -21), make('span', {className: 'whole'}, text.slice(-21))];
+
 function sessionTable(rows, mayRevoke) {
   const agent = ({agent: name, agent_id: id, tenant_id: tenant}) => id ? link(href('agents', {name, tenant_id: tenant}, id), name) : name;
   const columns = [
-    {title: 'Subject', className: 'name', cell: (row) => [row.subject ?? make('span', {className: 'dim'}, 'Anonymous'), below(row.workload_subject), below(row.client)]},
-    {title: 'Endpoint', className: 'text', cell: (row) => [linkTo('endpoints', row.endpoint_id), below(row.target)]},
+    {title: 'Subject', className: 'name', cell: (row) => [row.subject ?? make('span', {className: 'dim'}, 'Anonymous'), below(row.workload_subject), below(address(row.client))]},
+    {title: 'Endpoint', className: 'text', cell: (row) => [linkTo('endpoints', row.endpoint_id), below(address(row.target))]},
     {title: 'Agent', className: 'wide text', cell: (row) => [agent(row), below(row.tenant_id && ['Tenant ', linkTo('tenants', row.tenant_id)])]},
     {title: 'Node', className: 'wide', cell: ({node_id: id}) => [id, below(nodeAddress(id))]},
     {title: 'State', className: 'status', cell: (row) => [
