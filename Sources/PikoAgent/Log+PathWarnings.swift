@@ -22,10 +22,13 @@ extension Log {
     /// Call it once, at the start. Each connection asks the kernel again, so loading the module needs no restart.
     func warnIfRefused(congestionControl name: String) {
         guard !name.isEmpty, let error = Connection.refusal(ofCongestionControl: name) else { return }
-        let hint: String =
-            error == .notPermitted
-            ? "add \(name) to the host's net.ipv4.tcp_allowed_congestion_control"
-            : "run 'modprobe tcp_\(name)' on the host"
+        var hint: String = "run 'modprobe tcp_\(name)' on the host"
+        if error == .notPermitted { hint = "add \(name) to the host's net.ipv4.tcp_allowed_congestion_control" }
+        // The key reads like a switch. Such a value has only ever been a warning, so it stays one.
+        let switches: [Substring] = "true false yes no on off enabled disabled none auto default".split(separator: " ")
+        if name.count == 1 || switches.contains(name[...]) {
+            hint = "set the name of an algorithm, such as bbr, or remove the key"
+        }
         write(.warn, "congestion control not available") {
             $0.add("error", "connect.congestion_control: the kernel refuses \(name): \(error)")
             $0.add("hint", hint)
