@@ -341,7 +341,7 @@ final class ServerTunnel: TunnelSessionHandler {
             return nil
         }
         let cause = ProxyError.Cause(lastDialError.error)
-        return [.unresolved, .noRoute, .noLocalPort, .noDescriptor].contains(cause) ? cause : nil
+        return [.unresolved, .noRoute, .dialTimeout, .noLocalPort, .noDescriptor].contains(cause) ? cause : nil
     }
 
     func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
