@@ -121,7 +121,7 @@ public struct CommandLineLogin: Sendable {
         request.tls = try BlockingHTTPClient.tlsIdentity(connect.tls, section: "connect.tls", for: connect.url)
         request.proxy = connect.proxyURL
         request.fields = connect.headers.fields(withToken: token)
-        return try BlockingHTTPClient.fetchResponse(to: request)
+        return try BlockingHTTPClient.fetchResponse(to: request, showsWait: true)
     }
 
     private static func makeRequestError(from reply: HTTPClientResponse) -> HTTPClientError {

@@ -36,7 +36,7 @@ public final class ServerCheck: Sendable {
 
             let check = ServerCheck()
             loop.post { [settings] in check.dial(settings, on: loop) }
-            check.done.wait()
+            WaitNotice(server: connect.url, proxy: connect.proxyURL).wait(for: check.done)
             guard let failure = check.failure.withLock({ $0 }) else { continue }
             if isObstacle(failure, checksToken: checksToken, needsProof: needsProof) {
                 let hint: String? = failure.hint(

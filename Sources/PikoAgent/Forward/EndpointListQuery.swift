@@ -30,7 +30,7 @@ public enum EndpointListQuery {
 
         let reply: HTTPClientResponse
         do throws(HTTPClientError) {
-            reply = try BlockingHTTPClient.fetchResponse(to: request)
+            reply = try BlockingHTTPClient.fetchResponse(to: request, showsWait: true)
         } catch {
             throw error.dial.map(makeErrorWithHint) ?? error
         }

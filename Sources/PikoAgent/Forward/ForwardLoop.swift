@@ -30,6 +30,7 @@ final class ForwardLoop: EndingLoop {
     /// What a proxy, which may have no ports, can ask about: the route of its last client.
     private var lastRoute: ForwardPortConfiguration?
     private var nextProbe: Timer?
+    private var waitTimer: Timer?
     private var lastInterruption: Deadline = .distantPast
     private var isStopping = false
     private var random = SeededRandomGenerator(seed: .random(in: 0 ... .max))
@@ -105,6 +106,7 @@ final class ForwardLoop: EndingLoop {
             // The grace period also covers output that waits for its reader.
             openConnections.add(end) { [unowned openConnections] in openConnections.remove(end) }
             accept(client, at: port, standard: end)
+            showWait { [unowned self] in forwarded.values.contains { !$0.isOpen } }
         } catch {
             log.error("standard input and output not opened") { $0.add("error", error.description) }
             shared.mainThread.fail()
@@ -120,7 +122,15 @@ final class ForwardLoop: EndingLoop {
             unprobed.append(port)
         }
         guard probe == nil else { return }
+        showWait { [unowned self] in probe != nil }
         if onReachable != nil, configuration.sharesConnections { connectForCommand() } else { probeNext() }
+    }
+
+    private func showWait(if isWaiting: @escaping () -> Bool) {
+        guard log.isForPeople else { return }
+        let notice = WaitNotice(server: configuration.connect.url, proxy: configuration.connect.proxyURL)
+        waitTimer = Timer(on: loop) { if isWaiting() { notice.show() } }
+        waitTimer?.arm(WaitNotice.delay)
     }
 
     /// Checks whether the server is back, unless a check is running.
@@ -196,6 +206,7 @@ final class ForwardLoop: EndingLoop {
         probe?.cancel()
         probe = nil
         nextProbe = nil
+        waitTimer = nil
         for port in Array(ports.values) { port.close() }
         proxy?.drain()
         packetClients.abortAll()

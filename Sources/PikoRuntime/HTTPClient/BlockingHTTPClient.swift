@@ -8,12 +8,14 @@ import PikoEngine
 import Synchronization
 
 package enum BlockingHTTPClient {
-    package static func fetchResponse(to request: HTTPClientRequest) throws(HTTPClientError) -> HTTPClientResponse {
+    package static func fetchResponse(to request: HTTPClientRequest, showsWait: Bool = false) throws(HTTPClientError)
+        -> HTTPClientResponse
+    {
         let loop = try startedLoop()
 
         let answer = BlockingResponseFuture()
         loop.post { HTTPClient(request, on: loop) { answer.complete($0) }.start() }
-        let result = answer.wait()
+        let result = answer.wait(showing: showsWait ? WaitNotice(server: request.url, proxy: request.proxy) : nil)
 
         loop.stop()
         loop.join()
@@ -55,8 +57,8 @@ private final class BlockingResponseFuture: Sendable {
         ready.signal()
     }
 
-    func wait() -> Result<HTTPClientResponse, HTTPClientError> {
-        ready.wait()
+    func wait(showing notice: WaitNotice?) -> Result<HTTPClientResponse, HTTPClientError> {
+        if let notice { notice.wait(for: ready) } else { ready.wait() }
         return answer.withLock { $0 } ?? .failure(HTTPClientError(reason: "no answer"))
     }
 }
