@@ -8,6 +8,7 @@ from collections.abc import Iterator
 CATALOGUE = "Sources/PikoCore/Messages"
 LITERAL = re.compile(r'"(\d+)"')
 STATUS = re.compile(r"(?:status: )?[45]\d\d")
+FAILURES = ("failure", "libraryFailure")
 LOG_CALLS = {"peer", "write", "writeRateLimited", "writeBatched", "writeUnfiltered"}
 
 # Functions and properties whose literals reach a log line or a response through a variable: file, name, kind of text.
@@ -125,11 +126,12 @@ def read_catalogue(files: list[Swift]) -> list[Entry]:
     for file in (file for file in files if file.path.startswith(CATALOGUE)):
         for name, arguments, at in file.calls():
             tables = re.findall(r"static let (\w+): \[Message\] = \[", file.code[:at])
-            if not tables or name not in ("info", "warning", "error", "response", "cause", "page", "problem"):
+            if not tables or name not in ("info", "warning", "error", "response", "cause", "page", "problem", *FAILURES):
                 continue
             plain = [one for one in arguments if not re.match(r"\w+: ", one) or one.startswith("unclear: ")]
             detail = plain.pop(0).lstrip(".") if name in ("response", "problem") else name
             kind = {"response": "error", "cause": "error", "page": "page", "problem": "problem"}.get(name, "log")
+            kind = name if name in FAILURES else kind
             labelled = {one.partition(":")[0]: file.texts(one) for one in arguments if re.match(r"\w+: ", one)}
             text, sentence = (file.texts(one)[0] for one in plain)
             entries.append(Entry(kind, tables[-1], detail, text, sentence, labelled, file.place(at)))

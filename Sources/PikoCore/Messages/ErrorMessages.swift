@@ -6,7 +6,8 @@ extension Message {
     package static let errors: [Message] = Array(
         [
             routingErrors, limitsErrors, authenticationErrors, causesErrors, malformedErrors, agentsErrors,
-            devicesErrors, adminErrors, tenantsErrors, localErrors, inspectorErrors, pagesErrors,
+            devicesErrors, adminErrors, tenantsErrors, localErrors, inspectorErrors, pagesErrors, dialErrors,
+            startErrors,
         ].joined())
 
     /// Routing and upstreams

@@ -68,6 +68,11 @@ extension Message {
         response(0, text, sentence, fix: fix, shown: shown)
     }
 
+    /// The error of a dial or a start, as the log or the terminal shows it.
+    static func failure(_ text: String, _ sentence: String, fix: String) -> Self { info(text, sentence) }
+    /// Such an error with words of libuv or OpenSSL, which the sources do not have.
+    static func libraryFailure(_ text: String, _ sentence: String, fix: String) -> Self { info(text, sentence) }
+
     /// The title of an error page for browsers.
     static func page(_ title: String, _ sentence: String, fix: String) -> Self { info(title, sentence) }
 
