@@ -44,3 +44,8 @@ def test_a_refusal_is_one_warning_that_names_the_module(piko):
                 client.send(b"hello")
                 assert client.read_exact(5) == b"hello"
     assert [process.log.count("modprobe tcp_absent") for process in (agent, forward)] == [1, 1]
+
+
+def test_a_switch_is_not_taken_for_the_name_of_a_module(piko):
+    agent = piko.agent("tcp", piko.server(), "db", "1", FLAG, "true")
+    assert "set the name of an algorithm, such as bbr" in agent.log and "modprobe" not in agent.log
