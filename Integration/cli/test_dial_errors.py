@@ -42,7 +42,7 @@ def test_the_manual_has_the_words_of_libuv_and_openssl(piko, authority):
 
 def test_a_terminal_shows_what_a_command_waits_for(piko, tmp_path):
     (tmp_path / "token").write_text(token({"sub": "ann"}))
-    with socket.create_server(("127.0.0.1", 0)) as firewalled, contextlib.ExitStack() as stack:
+    with socket.create_server(("127.0.0.1", free_port())) as firewalled, contextlib.ExitStack() as stack:
         drop_packets(firewalled)
         server = f"127.0.0.1:{firewalled.getsockname()[1]}"
         url, node = f"http://{server}", piko.server()
