@@ -146,6 +146,7 @@ struct RefusalSurgeDetector: Sendable {
 extension ClientRefusalReason {
     fileprivate var text: String {
         switch self {
+        case .ofService(403): "the service responds with status 403, or its agent does because of allow_requests"
         case .ofService(let status): "the service responds with status \(status)"
         case .ofNode(let error): "the node's error: \(error)"
         case .handshake(let error): "their TLS handshakes fail: \(error)"
