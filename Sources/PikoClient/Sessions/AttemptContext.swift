@@ -39,8 +39,8 @@ struct AttemptContext {
         if refusal.retry == .withNewToken, !mayRenewToken { return .denied }
         if refusal.isForeign, !hasReachedNode { return (502...504).contains(refusal.status) ? .nodeLost : .refused }
         if refusal.reason == .proxy(.noUpstreams) { return .offline }
-        // The node has tried each agent. Another node would only wait for the same timeouts, of TCP or of DNS.
-        if refusal.cause == .dialTimeout || refusal.cause == .unresolved { return .refused }
+        // The node has tried each agent. Another node would only wait for the same timeouts.
+        if refusal.cause == .dialTimeout { return .refused }
         return refusal.status == 502 || refusal.status == 503 ? .unavailable : .refused
     }
 }
