@@ -23,8 +23,11 @@ extension TenantCommand {
             let tenant = YAMLNode(content: .sequence([List().makeTableRow(for: answer)])).printed(as: .table)
             let tokens = (answer["tokens"]?.items ?? []).map(makeTableRow)
             var sections: [String] = [tenant, formatSection("Recorded tokens", rows: tokens)]
-            let agents: [YAMLNode] = (answer["connected_agents"]?.items ?? []).map(makeAgentRow)
-            if !agents.isEmpty { sections.append(formatSection("Connected agents", rows: agents)) }
+            let agents: [YAMLNode] = answer["connected_agents"]?.items ?? []
+            // Otherwise the output is that of earlier versions, which scripts may parse.
+            if agents.contains(where: { $0["label"] != nil || $0["throttled"] != nil }) {
+                sections.append(formatSection("Connected agents", rows: agents.map(makeAgentRow)))
+            }
             throw CommandExit.text(sections.joined(separator: "\n\n"))
         }
 
