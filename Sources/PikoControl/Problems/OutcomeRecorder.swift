@@ -105,7 +105,7 @@ final class OutcomeRecorder {
         guard error.tokenFault != .revoked, error.tokenFault != .removedTenant else { return }
 
         // Only authenticated clients reach a network listener.
-        if error.kind == .notListed { return recordRefusalByAgent(error.cause?.text ?? text, of: client) }
+        if error.kind == .notListed, recordRefusalByTenant(error.cause?.text ?? text, of: client) { return }
 
         let isRouted = isKnown()
         let reason = error.tokenFault?.reason ?? text
@@ -118,9 +118,8 @@ final class OutcomeRecorder {
         }
 
         let isOtherProtocol = [.notTCP, .notUDP, .onlyTCP, .onlyUDP, .notNetwork, .onlyNetwork].contains(error.kind)
-        if isOtherProtocol || error == .refusedByPolicy && client.request.search.wasDeniedForAgent {
-            return recordRefusalByAgent(text, of: client)
-        }
+        let isByAgent = isOtherProtocol || error == .refusedByPolicy && client.request.search.wasDeniedForAgent
+        if isByAgent, recordRefusalByTenant(text, of: client) { return }
 
         let caller = callers.findOrCreateTally(of: name)
         if !client.isForwarded { caller.outcomes.requests &+= 1 }
@@ -129,12 +128,15 @@ final class OutcomeRecorder {
         caller.outcomes.refusal = "\(reason)" + (address.map { " (the client's address is \($0))" } ?? "")
     }
 
-    /// A refusal that follows from an agent's settings concerns its endpoint. It is no fault of the caller.
-    private func recordRefusalByAgent(_ text: StaticString, of client: ClientConnection) {
+    /// A tenant decides on its agent's settings, so their refusals must not page the operator. Returns false for the
+    /// operator's own endpoints.
+    private func recordRefusalByTenant(_ text: StaticString, of client: ClientConnection) -> Bool {
+        guard node.tenants.tenant(owning: client.endpoint) != nil else { return false }
         let endpoint = endpoints.findOrCreateTally(of: client.endpoint)
         if !client.isForwarded { endpoint.outcomes.requests &+= 1 }
         endpoint.outcomes.refused &+= 1
         endpoint.outcomes.refusal = "\(text)"
+        return true
     }
 
     private func recordAnonymousRefusal(_ text: StaticString, of client: ClientConnection, isRouted: Bool) {
