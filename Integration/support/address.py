@@ -36,21 +36,23 @@ def claims(file):
 class Server:
     """The files of `init`. `start` runs them."""
 
-    def __init__(self, piko, name, *flags, host="127.0.0.1", port=None, address=None):
+    def __init__(self, piko, name, *flags, host="127.0.0.1", port=None, address=None, names_upstream=True):
+        upstream = "--upstream.bind-addr", f"127.0.0.1:{free_port()}"
+        self.upstream, self.later = upstream[1], () if names_upstream else upstream
         self.piko, self.folder, self.port = piko, piko.directory / name, port or free_port()
         self.admin, self.gossip = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
         self.url = f"https://{address or f'{host}:{self.port}'}"
         self.config = "--config.path", self.folder / "server.yaml"
         self.printed = succeeded(piko.run(
             "server", "init", self.folder, "--address", self.url.removeprefix("https://"), "--grace-period", "1s",
-            "--proxy.bind-addr", f"{host}:{self.port}", "--upstream.bind-addr", f"127.0.0.1:{free_port()}",
+            "--proxy.bind-addr", f"{host}:{self.port}", *(upstream if names_upstream else ()),
             "--admin.bind-addr", self.admin, "--cluster.gossip.bind-addr", self.gossip, *flags))
         key = x509.load_pem_x509_certificate((self.folder / "tls.crt").read_bytes()).public_key()
         der = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
         self.pin = f"sha256//{base64.b64encode(hashlib.sha256(der).digest()).decode()}"
 
     def start(self, *flags, **options):
-        self.node = self.piko.start(Node, "server", self.piko.looped("server", *self.config, *flags), **options)
+        self.node = self.piko.start(Node, "server", self.piko.looped("server", *self.config, *self.later, *flags), **options)
         self.node.admin = self.admin
         self.piko.until(self.node, lambda: self.node.ready)
         return self

@@ -205,6 +205,16 @@ def test_a_login_keeps_both_pins_and_follows_a_new_key(piko, server, user, tmp_p
     assert new.pin in file.read_text() and server.pin not in file.read_text()
 
 
+def test_a_token_without_a_pin_ends_the_pin_of_the_previous_token(piko, server, user, tmp_path):
+    (tmp_path / "roots.pem").write_bytes((server.folder / "tls.crt").read_bytes())
+    unpinned = signed(server, "proxy", piko_pin=None, piko_url=None)
+    succeeded(user.login(server.token("client", "db"), "--connect.tls.root-cas", tmp_path / "roots.pem"))
+    succeeded(user.login(server.token("client", "db"), PIN, server.pin))
+    succeeded(user.login(unpinned, server.url))
+    assert server.pin not in (tmp_path / "home/piko/login").read_text()
+    succeeded(user("forward", "list"))
+
+
 def test_a_renewed_login_falls_back_to_its_ca_bundle_for_the_same_key_only(piko, user, authority):
     """To the user, the server has the certificate of a proxy that inspects TLS: another key than its tokens pin."""
     server, new = Server(piko, "one"), Server(piko, "new")
@@ -281,12 +291,19 @@ def test_sso_needs_another_host_than_the_address(piko):
     assert "address: expected another host than that of the SSO pages" in failed(piko.run(*check, "piko.example.com", *sso))
 
 
-def test_init_names_each_port_and_none_takes_a_token_in_clear(piko, server, service):
+def test_init_names_each_port_and_leaves_a_named_upstream_port_as_it_is(piko, server, service):
     sockets = subprocess.run(["ss", "-Hlntup"], capture_output=True, text=True, check=True).stdout.splitlines()
     opened = {(line.split()[0].upper(), line.split()[4]) for line in sockets if f"pid={server.node.pid}," in line}
     assert set(re.findall(r"^- (TCP|UDP) (\S+) for ", server.printed, re.MULTILINE)) == opened and len(opened) == 6
 
-    upstream = re.search(r"TCP (\S+) for agents, with TLS", server.printed)[1]
+    assert f"TCP {server.upstream} for agents, without TLS" in server.printed
+    agent(piko, "tcp", "db", service, "--connect.token-file", server.token("agent", "db"), "--connect.url", f"http://{server.upstream}")
+
+
+def test_after_init_no_port_takes_a_token_in_clear(piko, service):
+    server = Server(piko, "one", names_upstream=False).start()
+    upstream = server.upstream
+    assert ":8001 for agents, with TLS" in server.printed
     flags = "--connect.token-file", server.token("agent", "db"), "--connect.url"
     assert "TLS" in failed(piko.run("agent", "tcp", "db", "1", *flags, f"http://{upstream}"))
     agent(piko, "tcp", "db", service, *flags, f"https://{upstream}", PIN, server.pin)

@@ -94,8 +94,11 @@ private struct ServerInitWriter {
         guard server.address != nil else { return [] }
         let own: ServerTLSConfiguration = server.proxy.tls
         let (certificate, keyFile) = key?.paths ?? (Self.absolutePath(own.cert), Self.absolutePath(own.key))
-        let hasUpstreamKey: Bool = server.upstream.tls.isEnabled || !server.upstream.tls.key.isEmpty
-        return ((key == nil ? [] : ["proxy"]) + (hasUpstreamKey ? [] : ["upstream"])).flatMap {
+        // A script that sets the port's address may have agents that dial it without TLS.
+        let isConfigured: Bool =
+            server.upstream.tls.isEnabled || !server.upstream.tls.key.isEmpty
+            || flags.contains { $0.path == "upstream.bind_addr" }
+        return ((key == nil ? [] : ["proxy"]) + (isConfigured ? [] : ["upstream"])).flatMap {
             [FlagSetting("\($0).tls.cert", certificate), FlagSetting("\($0).tls.key", keyFile)]
         }
     }

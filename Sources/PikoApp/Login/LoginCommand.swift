@@ -97,13 +97,13 @@ struct LoginCommand: KeyedCommand {
         -> ConnectSources
     {
         let last: SavedLogin? = SavedLogin.all.first { $0.url.isSame(as: url) }
-        let saved: ServerTrust = last?.trust ?? ServerTrust(rootCAs: SavedLogin.savedBundle(of: url))
+        let bundle: ServerTrust = ServerTrust(rootCAs: SavedLogin.savedBundle(of: url))
 
         var sources: ConnectSources = ConnectSources(port: .proxy)
         sources.url = url
         sources.token = connect.token
         sources.trust = connect.tls.trust
-        sources.replaced = (url, dropsPin ? ServerTrust(rootCAs: saved.rootCAs) : saved)
+        sources.replaced = (url, dropsPin ? bundle : last?.trust ?? bundle)
         return sources
     }
 

@@ -23,6 +23,14 @@ enum TokenLogin {
             throw CommandExit.failure("missing argument: URL; the token does not name its server, or is cut off\(last)")
         }
 
+        // A pin that only the previous token had ends with it, if a CA vouches for the server.
+        if token.server == nil, let last = SavedLogin.all.first(where: { $0.url.isSame(as: url) }), last.pin != nil,
+            last.pin == UnverifiedToken(last.login).server?.pin
+        {
+            let unpinned: ServerChoice = LoginCommand.sources(for: forward.connect, at: url, dropsPin: true).choose()
+            if let text = try? save(token, with: forward, unpinned) { return text }
+        }
+
         var sources: ConnectSources = LoginCommand.sources(for: forward.connect, at: url, dropsPin: dropsPin)
         let saved: ServerChoice = sources.choose()
         sources.replaced = nil
