@@ -10,6 +10,8 @@ struct EndpointAnnouncementState: Sendable {
         var tunnels = 0
         /// The gossiped attributes about the endpoint's health, owner and agents. Others are not stored here.
         var marks: [EndpointGossipAttribute] = []
+
+        var tier: UpstreamHealthTier { UpstreamHealthTier(announcedBy: marks) }
     }
 
     let firstSeen: WallTime
@@ -52,9 +54,8 @@ struct EndpointAnnouncementState: Sendable {
         if announcements[index].tunnels == 0, announcements[index].marks.isEmpty { announcements.remove(at: index) }
     }
 
-    /// Nodes announce standbys and stopping agents as unhealthy, too.
     func hasPrimary(peers: PeerMembershipTracker) -> Bool {
-        announcements.contains { $0.tunnels > 0 && !$0.marks.contains(.unhealthy) && peers.isActive($0.node) }
+        announcements.contains { $0.tunnels > 0 && $0.tier == .healthy && peers.isActive($0.node) }
     }
 
     /// The state according to the agents' health reports; nil if no active node has a tunnel.
@@ -76,9 +77,7 @@ struct EndpointAnnouncementState: Sendable {
             }
 
             if hasReport { continue }
-            if announcement.marks.contains(.unhealthy), !announcement.marks.contains(.draining),
-                peers.runsOlderVersion(announcement.node)
-            {
+            if announcement.tier == .unhealthy, peers.runsOlderVersion(announcement.node) {
                 faults.append("a node of an older version does not report why")
             } else {
                 hasHealthy = true

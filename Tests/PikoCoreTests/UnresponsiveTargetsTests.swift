@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // What a network listener remembers of its targets, and how a node ranks it for each.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -76,8 +77,8 @@ import Testing
         let standby = TunnelID(loop: 0, session: 2)
         var table = UpstreamTable()
         table.add(primary, endpoint: "acme", service: .network)
-        table.add(standby, endpoint: "acme", service: .network, isStandby: true)
-        _ = table.set(primary, unresponsiveTargets: [TargetDigest(database)])
+        table.add(standby, endpoint: "acme", service: .network, condition: .after(isStandby: true))
+        table.update(primary, to: .after(.target(TargetHealth(target: TargetDigest(database), state: .unresponsive))))
 
         func select(_ target: String) -> TunnelID? {
             var filter = TunnelFilter(.network)

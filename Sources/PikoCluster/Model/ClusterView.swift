@@ -209,12 +209,7 @@ package struct ClusterView: Sendable {
         -> UpstreamRank
     {
         let marks = known[id]?.marks[endpoint] ?? []
-        var fitness: UpstreamHealthTier =
-            !marks.contains(.unhealthy) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
-        if fitness == .stopping, marks.contains(.standby) {
-            fitness = marks.contains(.stopping) ? .stoppingStandby : .standby
-        }
-        for case .target(let digest, let tier) in marks where digest == target { fitness = max(fitness, tier) }
+        var fitness = UpstreamHealthTier(announcedBy: marks, target: target)
         if draining.contains(id) { fitness = fitness.whileNodeStops }
 
         var best = UpstreamRank(fitness)

@@ -251,10 +251,10 @@ final class ServerPhases: RequestPhases {
     }
 
     func recordServiceFailure(of client: ClientConnection) {
-        guard let server, let tunnel = tunnel(of: client) else { return }
+        guard let tunnel = tunnel(of: client) else { return }
         client.request.record.tunnel = nil
         if tunnel.condition.isRestarting { return }
-        tunnel.condition.recordFailure(of: client.sender, on: server.loop)
+        tunnel.update(.clientFailed(client.sender))
         guard tunnel.isSettled, !tunnel.condition.isStopping, client.request.tcp?.holder == nil else { return }
         outcomes?.recordFailure(of: tunnel, cause: client.request.record.cause)
     }

@@ -352,7 +352,7 @@ final class ServerLoop: EndingLoop {
     /// Puts an ill service on the list of what is wrong, or takes it off.
     private func noteHealth(of tunnel: ServerTunnel) {
         let (reports, key) = (node.problems.reports, "\(tunnel.id.session)")
-        if let illness = tunnel.condition.healthProblem {
+        if let illness = tunnel.healthProblem {
             // `piko server status agents` shows the same name and address.
             let agent = [tunnel.agent.bearer?.name, tunnel.agent.shownAddress].compactMap(\.self)
             let process = tunnel.agent.process.map { String($0, radix: 16) } ?? agent.last ?? ""
@@ -364,9 +364,8 @@ final class ServerLoop: EndingLoop {
     }
 
     private func receive(_ notice: TunnelNotice, from tunnel: ServerTunnel) {
+        tunnel.update(.notice(notice, queueTimeout: upstreams.queueTimeout))
         switch notice {
-        case .outage(let report):
-            tunnel.condition.update(outage: report, queueTimeout: upstreams.queueTimeout, on: loop)
         case .error(let error): outcomes.record(error, of: tunnel)
         case .lock(let number):
             let lock = AgentLivenessLock(scope: tunnel.agent.lock?.scope ?? "", number: number)
@@ -382,9 +381,8 @@ final class ServerLoop: EndingLoop {
         }
     }
 
-    /// The agent must neither block its replacement nor wait for clients that have closed.
+    /// The agent must not wait for clients that have closed.
     private func agentWillStop(_ tunnel: ServerTunnel) {
-        node.registry.setStopping(tunnel.id)
         guard tunnel.streamCount > 0 else { return }
         for open in Array(relays.values) where open.tunnel == tunnel.id { open.releaseAgent() }
     }
@@ -398,10 +396,8 @@ final class ServerLoop: EndingLoop {
         tunnel.usage?.tunnels += 1
         let agent = FleetAgent(presenceOf: tunnel, node: node.id)
         node.directory.handle(.tunnelOpened(tunnel.id, endpoint: tunnel.endpoint, agent: agent))
-        tunnel.condition.onChange = { [unowned self, unowned tunnel] in
+        tunnel.onChange = { [unowned self, unowned tunnel] in
             node.directory.handle(.tunnelChanged(tunnel.id, endpoint: tunnel.endpoint, tunnel.state))
-            node.registry.set(
-                tunnel.id, isUnhealthy: tunnel.condition.isUnhealthy, isRestarting: tunnel.condition.isRestarting)
             if tunnel.condition.isStopping { agentWillStop(tunnel) }
             noteHealth(of: tunnel)
         }

@@ -30,7 +30,8 @@ extension AgentLivenessLock {
 extension ServerLoop {
     /// Records that the tunnel's connection has ended, and whether that suggests that the agent has exited.
     func recordDisconnect(of tunnel: ServerTunnel, error: EngineError?) {
-        if !isDraining, !tunnel.wasClosedByNode, !tunnel.isEndAnnounced { startProcessExitCheck(forAgentOf: tunnel) }
+        let isExpected = isDraining || tunnel.wasClosedByNode || tunnel.condition.isStopping
+        if !isExpected { startProcessExitCheck(forAgentOf: tunnel) }
         guard let listener = tunnel.resumes else { return }
 
         let shared = tunnel.sharedConnection

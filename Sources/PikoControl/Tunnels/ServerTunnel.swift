@@ -37,17 +37,11 @@ struct TunnelPermit {
 
 /// The server's end of an agent's tunnel. Loop-confined.
 final class ServerTunnel: TunnelSessionHandler {
-    private enum Stage {
-        case serving
-        /// The agent was told to move. The tunnel is selected until the agent reports that it has moved.
-        case told
-        /// No longer selected; open streams continue.
-        case retired
-    }
+    private static let maxTargetNames: Int = 256
 
     let id: TunnelID
     let endpoint: String
-    private let registry: TunnelRegistry
+    private let node: ServerNode
     private let log: Log
     private let faults: SessionFaults
     /// Whether the agent can be told to move and reconnects after a graceful close. Piko 0.9 agents cannot: they exit
@@ -77,7 +71,6 @@ final class ServerTunnel: TunnelSessionHandler {
     weak var sharedConnection: SharedConnection?
     /// Number of requests and TCP connections so far.
     private(set) var requests: UInt64 = 0
-    private var stage = Stage.serving
     /// Whether this node has asked the agent to leave, so that its end is no news.
     private(set) var wasSentAway = false
     private(set) var wasClosedByNode = false
@@ -88,13 +81,11 @@ final class ServerTunnel: TunnelSessionHandler {
     private var throttledUntil: Deadline = .distantPast
     /// Whether the agent has waited for its bandwidth limit in the last minute. Only the status pages read it.
     var isThrottled: Bool { Deadline.now < throttledUntil }
-    /// Whether the agent has announced its shutdown. Its supervisor may kill it before it is done.
-    private(set) var isEndAnnounced = false
-    let condition = ServiceHealthTracker()
-    /// nil unless the agent is a standby.
-    var standbyHold: StandbyHold?
-    /// Whether the agent did not answer the last ping.
-    private(set) var isSilent = false
+    private(set) var condition: TunnelCondition
+    private var conditionTimer: Timer?
+    /// The targets of recent sessions, because a report has only a digest.
+    private var targetNames: [TargetDigest: NetworkTarget] = [:]
+    var isSilent: Bool { condition.isSilent }
     /// Whether it is silent only because its connection was closed.
     private(set) var wasCutWhileHeard = false
     /// How long streams survive while the agent is silent; 0: they end with the first ping that times
@@ -109,6 +100,8 @@ final class ServerTunnel: TunnelSessionHandler {
     private var denialTimer: Timer?
     /// Called with the result of a ping that requests may wait for: true if the agent is silent.
     var onSilence: (Bool) -> Void = { _ in }
+    /// Called when the condition has changed, and when the tunnel has closed.
+    var onChange: () -> Void = {}
     var onNotice: (TunnelNotice) -> Void = { _ in }
     private let onClosed: (ServerTunnel, EngineError?) -> Void
     private(set) var session: TunnelSession?
@@ -116,12 +109,13 @@ final class ServerTunnel: TunnelSessionHandler {
     /// - Parameters:
     ///   - id: a slot taken in the registry; released when the tunnel has closed.
     init(
-        id: TunnelID, endpoint: String, registry: TunnelRegistry, log: Log, faults: SessionFaults,
+        id: TunnelID, endpoint: String, condition: TunnelCondition, node: ServerNode, log: Log, faults: SessionFaults,
         expiry: WallTime = .distantFuture, onClosed: @escaping (ServerTunnel, EngineError?) -> Void
     ) {
         self.id = id
         self.endpoint = endpoint
-        self.registry = registry
+        self.condition = condition
+        self.node = node
         self.log = log
         self.faults = faults
         self.expiry = expiry
@@ -129,12 +123,15 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Starts the session on an upgraded connection. The tunnel can be selected from then on.
-    func start(on socket: Connection, settings: TunnelSettings) throws(EngineError) {
+    /// - Parameter isReturning: the agent has lost a tunnel before this one.
+    func start(on socket: Connection, settings: TunnelSettings, isReturning: Bool) throws(EngineError) {
         socket.bufferOwner = owner
         var settings = settings
         settings.resumes = resumePermit != nil
+        settings.startsIdle = condition.needsFirstPing
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
         lostTimeout = settings.lostTimeout
+        if isReturning { holdIfStandby() }
         open()
         expire(at: expiry)
         log.writeRateLimited(.info, .upstreamConnected) { agent.addLogFields(to: &$0, endpoint: endpoint) }
@@ -178,29 +175,61 @@ final class ServerTunnel: TunnelSessionHandler {
             }
             if tcp != nil || !first.isEmpty { first.withUnsafeBytes { _ = stream.write($0, more: tcp == nil) } }
         }
-        if let target = tcp?.target { condition.recordSession(to: target) }
+        if let target = tcp?.target { recordSession(to: target) }
         requests += 1
         return stream
     }
+
+    private func recordSession(to target: NetworkTarget) {
+        if targetNames.count >= Self.maxTargetNames {
+            targetNames = targetNames.filter { condition.targets[$0.key] != nil }
+        }
+        targetNames[TargetDigest(target)] = target
+    }
+
+    /// Passes an event to the condition, and publishes the result.
+    func update(_ event: TunnelCondition.Event) {
+        guard let loop = session?.loop else { return }
+        let wasSelectable = condition.isSelectable
+        let hasChanged = condition.handle(event, now: loop.now)
+
+        conditionTimer = condition.nextDeadline.map { deadline in
+            let timer = conditionTimer ?? Timer(on: loop) { [unowned self] in update(.deadlinePassed) }
+            timer.arm(deadline - loop.now)
+            return timer
+        }
+
+        guard hasChanged else { return }
+        onChange()
+        if condition.isSelectable, !wasSelectable { open() } else { node.registry.update(id, to: condition) }
+    }
+
+    /// Call it before the tunnel is listed.
+    private func holdIfStandby() {
+        guard condition.isStandby, node.directory.read({ $0.expectsPrimary(of: endpoint, now: .now) }) else { return }
+        update(.standbyReturned(requestTimeout: TimeAmount(node.configuration.proxy.timeout)))
+    }
+
+    var healthProblem: String? { session == nil ? nil : condition.problem(naming: targetNames) }
 
     /// For the directory.
     var state: TunnelState {
         if session == nil { return .closed(departureCause) }
         if isSilent { return .silent }
-        return stage == .retired ? .draining(departureCause) : .serving(condition.reportedHealth)
+        return condition.isRetired ? .draining(departureCause) : .serving(condition.reportedHealth)
     }
 
     private var departureCause: AgentDeparture.Cause? {
         if condition.isWithdrawn { return .withdrawn }
         if wasClosedByNode { return .closedByNode }
-        if isEndAnnounced { return .stopped }
+        if condition.isStopping { return .stopped }
         if wasSentAway { return nil }
-        return stage == .retired ? .stopped : .broken
+        return condition.isRetired ? .stopped : .broken
     }
 
     var channel: ServerPacketChannel? { service.channel }
     /// Whether the tunnel is serving and the agent was not told to move.
-    var isSettled: Bool { stage == .serving }
+    var isSettled: Bool { !wasSentAway && !condition.isRetired }
     /// Whether the agent was asked if it is still there, and has not answered yet.
     var awaitsAnswer: Bool { session?.awaitsAnswer ?? false }
     var streamCount: Int { session?.streamCount ?? 0 }
@@ -210,8 +239,7 @@ final class ServerTunnel: TunnelSessionHandler {
     /// Tells the agent to move to another node. The agent opens its next tunnel first; this one serves until the agent
     /// reports that it has moved. Further calls do nothing, as do calls for Piko 0.9 agents.
     func askToMove(_ reason: TunnelNotice) {
-        guard speaksGoAway, stage == .serving else { return }
-        stage = .told
+        guard speaksGoAway, isSettled else { return }
         wasSentAway = true
         session?.goAway(reason)
     }
@@ -249,11 +277,7 @@ final class ServerTunnel: TunnelSessionHandler {
     }
 
     /// Removes the tunnel from selection; open streams continue.
-    func retire() {
-        stage = .retired
-        condition.onChange()
-        registry.retire(id)
-    }
+    func retire() { update(.retired) }
 
     /// Closes the tunnel and all its streams. A Piko 0.9 agent exits after a graceful close and reconnects after an
     /// error, so it is sent a yamux error: a reset could reach it as a graceful close if a load balancer is in between.
@@ -297,25 +321,17 @@ final class ServerTunnel: TunnelSessionHandler {
             log.peer(.info, isSilent ? "upstream silent" : "upstream heard again") { $0.add("endpoint_id", endpoint) }
         }
         if !isSilent { wasCutWhileHeard = false }
-        self.isSilent = isSilent
-        condition.onChange()
+        if !isSilent { holdIfStandby() }
+        update(.silenceChanged(isSilent: isSilent))
         if isSilent { resumables.abortAll() }
-        guard stage != .retired else { return }
-        guard !isSilent else { return registry.retire(id) }
-        standbyHold?.standbyDidReturn()
-        open()
     }
 
     private func open() {
-        registry.open(
+        node.registry.open(
             id, endpoint: endpoint, service: service.speaks, agent: service.mark,
             claim: agent.ownershipAttribute(for: endpoint),
             offers: ServiceAdvertisement.offers(for: service.speaks, allowed: permit.allowed), owner: owner,
-            listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest, isStandby: agent.isStandby,
-            isUnhealthy: condition.isUnhealthy, isRestarting: condition.isRestarting,
-            isReturning: standbyHold?.isActive == true, unresponsiveTargets: condition.unresponsiveTargets)
-        if condition.health == .isSilent { registry.set(id, dialsTimeOut: true) }
-        if condition.isStopping { registry.setStopping(id) }
+            listener: service.speaks == .http ? nil : resumes?.id, digest: service.digest, condition: condition)
     }
 
     /// Agents open streams only to renew their token.
@@ -346,13 +362,6 @@ final class ServerTunnel: TunnelSessionHandler {
 
     func session(_ session: TunnelSession, didReceive notice: TunnelNotice) {
         switch notice {
-        case .health(let health):
-            if health == .stopping { isEndAnnounced = true }
-            condition.update(health: health)
-            registry.set(id, dialsTimeOut: condition.health == .isSilent)
-        case .target(let report):
-            condition.update(target: report)
-            registry.set(id, unresponsiveTargets: condition.unresponsiveTargets)
         case .error(let error) where error.kind == .serviceDial:
             lastDialError = (EngineError(code: -Int32(error.number)), .now)
         case .throttled: throttledUntil = Deadline.now + .minutes(1)
@@ -361,7 +370,6 @@ final class ServerTunnel: TunnelSessionHandler {
             openQuestions -= 1
         default:
             if notice.isReport { break }
-            retire()
             log.peer(.debug, "upstream going away") {
                 $0.add("endpoint_id", endpoint)
                 $0.add("code", notice.code)
@@ -374,9 +382,9 @@ final class ServerTunnel: TunnelSessionHandler {
         self.session = nil
         expiryWatch = nil
         denialTimer = nil
-        standbyHold = nil
-        condition.reset()
-        registry.leave(id)
+        conditionTimer = nil
+        onChange()
+        node.registry.leave(id)
         log.writeRateLimited(wasSentAway ? log.detail : .info, .upstreamDisconnected) {
             $0.add("endpoint_id", endpoint)
             if let error { $0.add("error", error.description) }

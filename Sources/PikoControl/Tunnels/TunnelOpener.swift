@@ -88,7 +88,8 @@ struct TunnelOpener {
                 server.node.post(to: alone) { [isStandby = agent.isStandby] in $0.noteSharing(withStandby: isStandby) }
             }
 
-            try tunnel.start(on: carrier, settings: settings)
+            let hasLostTunnel = !request.visited.allSatisfy(request.connected.contains)
+            try tunnel.start(on: carrier, settings: settings, isReturning: hasLostTunnel)
             server.didOpen(tunnel)
             if let former = others.former { retireReplacedTunnel(former) }
             return true
@@ -115,8 +116,10 @@ struct TunnelOpener {
     }
 
     private func makeTunnel(for endpoint: String) -> ServerTunnel {
-        ServerTunnel(
-            id: tunnelID, endpoint: endpoint, registry: server.node.registry, log: server.upstreamLog,
+        let health: ServiceHealth = isOurAgent && request.isUnchecked ? .unchecked : .healthy
+        let condition = TunnelCondition(isStandby: agent.isStandby, health: health)
+        return ServerTunnel(
+            id: tunnelID, endpoint: endpoint, condition: condition, node: server.node, log: server.upstreamLog,
             faults: server.node.refusals.agentFaults, expiry: agent.grant?.disconnect ?? .distantFuture
         ) { [server, tunnelID] in
             server.node.agents.remove(tunnelID, of: ClusterListenerID(endpoint: endpoint))
@@ -128,8 +131,6 @@ struct TunnelOpener {
         var settings = server.node.tunnelSettings
         settings.maxLanes = maxLanes
         settings.peerServesLate = isOurAgent
-        // A crashing ingress may close the primary's tunnel first, so a standby answers a ping before it takes over.
-        settings.startsIdle = request.isStandby
         if isOurAgent {
             settings.adoptDeadPeerTimeout(request.lostTimeout, log: server.upstreamLog)
         } else {
@@ -144,13 +145,7 @@ struct TunnelOpener {
         if request.usesChannel { tunnel.service.channel = ServerPacketChannel(of: tunnel, on: server) }
         tunnel.service.mark = request.stickyService.flatMap { listener?.stickyAgentID(service: $0) }
         tunnel.service.digest = (tunnel.resumes ?? listener?.publicName).map { AgentDigest(publicName: $0.id) }
-        if request.isUnchecked { tunnel.condition.update(health: .unchecked) }
         tunnel.service.proxyProtocol = request.proxyProtocol
-        if request.isStandby {
-            let hasLostTunnel = !request.visited.allSatisfy(request.connected.contains)
-            tunnel.standbyHold = StandbyHold(
-                of: tunnelID, at: tunnel.endpoint, isReturning: hasLostTunnel, node: server.node, on: server.loop)
-        }
         if agent.supports.contains(.renewal), agent.grant != nil {
             tunnel.onRenewal = { [unowned server] in server.acceptAgent($0, renewing: $1) }
         }

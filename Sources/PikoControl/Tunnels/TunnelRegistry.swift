@@ -28,13 +28,6 @@ public final class TunnelRegistry: Sendable {
             shared.remove(id)
             sockets.remove(id)
         }
-
-        /// Removes a tunnel from selection. Returns its endpoint, or nil if it was not listed.
-        mutating func remove(_ id: TunnelID) -> String? {
-            guard let endpoint = table.endpoint(of: id) else { return nil }
-            table.remove(id)
-            return endpoint
-        }
     }
 
     private let state: Mutex<State>
@@ -116,7 +109,7 @@ public final class TunnelRegistry: Sendable {
             state.perLoop[id.loop] -= 1
             state.release(id)
             onSockets(state.sockets.count)
-            return state.remove(id)
+            return state.table.remove(id)
         }
     }
 
@@ -124,32 +117,18 @@ public final class TunnelRegistry: Sendable {
     public func open(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil, digest: AgentDigest? = nil, isStandby: Bool = false, isUnhealthy: Bool = false,
-        isRestarting: Bool = false, isReturning: Bool = false, unresponsiveTargets: Set<TargetDigest> = []
+        listener: String? = nil, digest: AgentDigest? = nil, condition: TunnelCondition = TunnelCondition()
     ) {
         change { state in
             state.table.add(
                 id, endpoint: endpoint, service: service, agent: agent, claim: claim, offers: offers, owner: owner,
-                listener: listener, digest: digest, isStandby: isStandby)
-            if isUnhealthy { _ = state.table.set(id, isUnhealthy: true, isRestarting: isRestarting) }
-            if isReturning { _ = state.table.set(id, isReturning: true) }
-            if !unresponsiveTargets.isEmpty { _ = state.table.set(id, unresponsiveTargets: unresponsiveTargets) }
+                listener: listener, digest: digest, condition: condition)
             return endpoint
         }
     }
 
-    /// Notes whether the service behind a tunnel can answer now.
-    func set(_ id: TunnelID, isUnhealthy: Bool, isRestarting: Bool = false) {
-        change { $0.table.set(id, isUnhealthy: isUnhealthy, isRestarting: isRestarting) }
-    }
-
-    func set(_ id: TunnelID, dialsTimeOut: Bool) { state.withLock { $0.table.set(id, dialsTimeOut: dialsTimeOut) } }
-
-    func set(_ id: TunnelID, unresponsiveTargets targets: Set<TargetDigest>) {
-        change { $0.table.set(id, unresponsiveTargets: targets) }
-    }
-
-    func set(_ id: TunnelID, isReturning: Bool) { change { $0.table.set(id, isReturning: isReturning) } }
+    /// Does nothing unless the tunnel is listed.
+    func update(_ id: TunnelID, to condition: TunnelCondition) { change { $0.table.update(id, to: condition) } }
 
     func hasReturningStandby(at endpoint: String) -> Bool {
         hasUnfit && state.withLock { $0.table.hasReturningStandby(at: endpoint) }
@@ -166,16 +145,11 @@ public final class TunnelRegistry: Sendable {
 
     /// Removes the tunnel from selection. Its slot stays taken until `leave`.
     public func retire(_ id: TunnelID) {
-        change { $0.remove(id) }
+        change { $0.table.remove(id) }
     }
 
     /// Whether the tunnel can be selected.
     public func isListed(_ id: TunnelID) -> Bool { state.withLock { $0.table.endpoint(of: id) != nil } }
-
-    /// Records that the tunnel's agent waits to stop.
-    func setStopping(_ id: TunnelID) {
-        change { $0.table.setStopping(id) }
-    }
 
     /// Whether the tunnel can be selected, and its agent does not wait to stop.
     func isStaying(_ id: TunnelID) -> Bool { state.withLock { $0.table.isStaying(id) } }

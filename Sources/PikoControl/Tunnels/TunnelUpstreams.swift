@@ -118,12 +118,9 @@ final class TunnelUpstreams: UpstreamProvider {
     private func open(_ id: TunnelID, for request: UpstreamRequest, receiver: any UpstreamReceiver) -> UpstreamAnswer {
         guard let tunnel = server.tunnels[id.session] else { return .none(.noUpstreams) }
 
-        var admission = StreamAdmission()
-        admission.isSilent = tunnel.isSilent
+        var admission = StreamAdmission(tunnel.condition)
         admission.allowsClient = request.isPreflight || tunnel.permit.allowed?.allowsClient(request.grant) != false
         admission.lacksCredentials = tunnel.service.speaks == .network && request.grant == nil
-        admission.isDisabled = tunnel.condition.isDisabled
-        admission.isRestarting = tunnel.condition.isRestarting
         admission.isTenantFull = tunnel.usage?.isFull == true
         if let error = admission.refusal(isResuming: request.tcp?.isResuming == true) {
             if error == .tenantLimit, let tenant = tunnel.usage {

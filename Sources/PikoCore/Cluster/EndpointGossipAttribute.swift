@@ -94,16 +94,6 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         return .target(TargetDigest(value: digest), tier)
     }
 
-    /// The attributes from which peers read the tier of a node's best tunnel.
-    static func marks(announcing tier: UpstreamHealthTier) -> [Self] {
-        switch tier {
-        case .healthy, .onStoppingNode: []
-        case .stopping: [.unhealthy, .draining]
-        case .standby, .standbyOnStoppingNode, .stoppingStandby: [.unhealthy, .draining, .standby]
-        case .unhealthy: [.unhealthy]
-        }
-    }
-
     /// Takes the attributes that all nodes announce for one endpoint, and returns the id of its only listener. Returns
     /// nil if the endpoint has several listeners, or if no listener supports TCP session resumption.
     public static func soleResumableListenerID(in marks: some Sequence<EndpointGossipAttribute>) -> String? {
@@ -135,5 +125,42 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
         case .withdrawn(let time): "withdrawn-\(time)"
         case .process(let agent): "process-\(agent.text)"
         }
+    }
+}
+
+// MARK: The conditions of a node's tunnels
+
+extension EndpointGossipAttribute {
+    /// Encodes the conditions of one endpoint's tunnels. `UpstreamHealthTier.init(announcedBy:target:)` decodes them.
+    static func marks(announcing tunnels: [UpstreamTable.Tunnel]) -> Set<Self> {
+        let conditions = tunnels.map(\.condition)
+        let best = conditions.map(\.tier).min() ?? .unhealthy
+        var marks: Set<Self> = best == .healthy ? [] : [.unhealthy]
+        if best != .healthy, best != .unhealthy { marks.insert(.draining) }
+        if best.isStandby { marks.insert(.standby) }
+        if conditions.allSatisfy(\.isStopping) { marks.insert(.stopping) }
+        if conditions.contains(where: \.expectsPrimary) { marks.insert(.returning) }
+
+        for target in Set(conditions.flatMap(\.targets.keys)) {
+            let tier = conditions.map { $0.tier(for: target) }.min() ?? .unhealthy
+            if tier != best { marks.insert(.target(target, tier)) }
+        }
+        for tunnel in tunnels where tunnel.condition.tier != .unhealthy {
+            guard let agent = tunnel.agent else { continue }
+            marks.insert(.agent(agent))
+            if tunnel.condition.isStandby { marks.insert(.standbyAgent(agent)) }
+        }
+        return marks
+    }
+}
+
+extension UpstreamHealthTier {
+    /// The tier of a node's best tunnel, from the node's attributes for the endpoint.
+    public init(announcedBy marks: some Collection<EndpointGossipAttribute>, target: TargetDigest? = nil) {
+        self = !marks.contains(.unhealthy) ? .healthy : marks.contains(.draining) ? .stopping : .unhealthy
+        if self == .stopping, marks.contains(.standby) {
+            self = marks.contains(.stopping) ? .stoppingStandby : .standby
+        }
+        for case .target(let digest, let tier) in marks where digest == target { self = max(self, tier) }
     }
 }

@@ -19,43 +19,27 @@ public struct TunnelID: Hashable, Sendable {
 
 /// The tunnels of this node by endpoint.
 public struct UpstreamTable: Sendable {
-    private struct Tunnel {
+    struct Tunnel {
         let id: TunnelID
         /// nil if the agent declared none.
         let service: ServiceProtocol?
         /// nil if clients need not return to it.
         let agent: StickyAgentID?
         /// What it says about the routes of an exclusive agent.
-        var claim: EndpointGossipAttribute?
+        let claim: EndpointGossipAttribute?
         let offers: [ServiceAdvertisement]
         let owner: FairShareOwner
         /// nil unless the agent resumes TCP sessions.
         let listener: String?
         let digest: AgentDigest?
-        let isStandby: Bool
-        var isUnhealthy = false
-        var isRestarting = false
-        var isStopping = false
-        var dialsTimeOut = false
-        var isReturning = false
-        var unresponsiveTargets: Set<TargetDigest> = []
+        var condition: TunnelCondition
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
 
-        var fitness: UpstreamHealthTier {
-            if isUnhealthy { return .unhealthy }
-            if isStandby { return isStopping ? .stoppingStandby : .standby }
-            return isStopping ? .stopping : .healthy
-        }
-
-        var isUnfit: Bool { fitness != .healthy || !unresponsiveTargets.isEmpty }
-
-        func fitness(for target: TargetDigest?) -> UpstreamHealthTier {
-            target.map(unresponsiveTargets.contains) == true ? .unhealthy : fitness
-        }
+        var isUnfit: Bool { condition.tier != .healthy || !condition.targets.isEmpty }
 
         func rank(for agents: [StickyAgentID], target: TargetDigest?) -> UpstreamRank {
-            UpstreamRank(fitness(for: target), agent: agent, preferred: agents)
+            UpstreamRank(condition.tier(for: target), agent: agent, preferred: agents)
         }
     }
 
@@ -75,52 +59,46 @@ public struct UpstreamTable: Sendable {
     public mutating func add(
         _ id: TunnelID, endpoint: String, service: ServiceProtocol? = nil, agent: StickyAgentID? = nil,
         claim: EndpointGossipAttribute? = nil, offers: [ServiceAdvertisement] = [], owner: FairShareOwner = .unknown,
-        listener: String? = nil, digest: AgentDigest? = nil, isStandby: Bool = false
+        listener: String? = nil, digest: AgentDigest? = nil, condition: TunnelCondition = TunnelCondition()
     ) {
         precondition(owners[id] == nil, "a tunnel is added once")
         owners[id] = endpoint
         // An idle standby's count stays behind, and must not give a new primary all requests.
-        let level = endpoints[endpoint]?.filter { $0.isStandby == isStandby }.map(\.served).min() ?? 0
+        let level = endpoints[endpoint]?.filter { $0.condition.isStandby == condition.isStandby }.map(\.served).min()
         endpoints[endpoint, default: []].append(
             Tunnel(
                 id: id, service: service, agent: agent, claim: claim, offers: offers, owner: owner, listener: listener,
-                digest: digest, isStandby: isStandby, served: level))
-        if isStandby { unfitCount += 1 }
+                digest: digest, condition: TunnelCondition(), served: level ?? 0))
+        update(id, to: condition)
     }
 
-    /// Notes whether a tunnel's service can answer now. Ill ones are selected only if there is no other.
-    /// - Returns: the endpoint, if that changes anything.
-    public mutating func set(_ id: TunnelID, isUnhealthy: Bool, isRestarting: Bool = false) -> String? {
-        guard let endpoint = owners[id], let tunnel = endpoints[endpoint]?.first(where: { $0.id == id }),
-            tunnel.isUnhealthy != isUnhealthy || tunnel.isRestarting != isRestarting
-        else {
-            return nil
-        }
+    /// Stores a tunnel's condition, or removes the tunnel if it cannot be selected any more.
+    /// - Returns: the endpoint; nil if the tunnel was not in the table.
+    @discardableResult
+    public mutating func update(_ id: TunnelID, to condition: TunnelCondition) -> String? {
+        guard condition.isSelectable else { return remove(id) }
+        guard let endpoint = owners[id], var tunnels = endpoints.removeValue(forKey: endpoint),
+            let index = tunnels.firstIndex(where: { $0.id == id })
+        else { return nil }
+
         // A service that recovers would otherwise get all requests until it had caught up with the others.
-        let others = endpoints[endpoint]?.filter { $0.id != id && !$0.isUnhealthy && $0.isStandby == tunnel.isStandby }
-        let level = others?.map(\.served).min() ?? 0
-        return change(id) {
-            $0.isUnhealthy = isUnhealthy
-            $0.isRestarting = isRestarting
-            $0.served = max($0.served, level)
+        let before = tunnels[index].condition
+        if (before.tier == .unhealthy, before.isRestarting) != (condition.tier == .unhealthy, condition.isRestarting) {
+            let others = tunnels.filter {
+                $0.id != id && $0.condition.tier != .unhealthy && $0.condition.isStandby == condition.isStandby
+            }
+            tunnels[index].served = max(tunnels[index].served, others.map(\.served).min() ?? 0)
         }
-    }
 
-    public mutating func set(_ id: TunnelID, dialsTimeOut: Bool) { _ = change(id) { $0.dialsTimeOut = dialsTimeOut } }
-
-    /// - Returns: the endpoint; nil if the tunnel is not in the table.
-    public mutating func set(_ id: TunnelID, unresponsiveTargets targets: Set<TargetDigest>) -> String? {
-        change(id) { $0.unresponsiveTargets = targets }
-    }
-
-    /// Notes whether a standby has just returned from an outage, so that its primary may be about to follow.
-    /// - Returns: the endpoint; nil if the tunnel is not in the table.
-    public mutating func set(_ id: TunnelID, isReturning: Bool) -> String? {
-        change(id) { $0.isReturning = isReturning }
+        if tunnels[index].isUnfit { unfitCount -= 1 }
+        tunnels[index].condition = condition
+        if tunnels[index].isUnfit { unfitCount += 1 }
+        endpoints[endpoint] = tunnels
+        return endpoint
     }
 
     public func hasReturningStandby(at endpoint: String) -> Bool {
-        endpoints[endpoint]?.contains(where: \.isReturning) ?? false
+        endpoints[endpoint]?.contains(where: \.condition.expectsPrimary) ?? false
     }
 
     private subscript(id: TunnelID) -> Tunnel? { owners[id].flatMap { endpoints[$0] }?.first { $0.id == id } }
@@ -129,8 +107,8 @@ public struct UpstreamTable: Sendable {
     public func status(of id: TunnelID) -> CandidateStatus? {
         guard let tunnel = self[id] else { return nil }
         return CandidateStatus(
-            fitness: tunnel.fitness, isRestarting: tunnel.isRestarting, dialsTimeOut: tunnel.dialsTimeOut,
-            agent: tunnel.digest)
+            fitness: tunnel.condition.tier, isRestarting: tunnel.condition.isRestarting,
+            dialsTimeOut: tunnel.condition.health == .isSilent, agent: tunnel.digest)
     }
 
     /// The reason if the endpoint has tunnels, but none that the filter admits.
@@ -141,33 +119,17 @@ public struct UpstreamTable: Sendable {
         return count(endpoint: endpoint, filter: TunnelFilter(.udp)) == all ? .onlyUDP : filter.mismatchError
     }
 
-    /// Records that a tunnel's agent waits to stop. It gives up its claim, so that a replacement can connect.
-    /// - Returns: the endpoint; nil if the tunnel is not in the table.
-    public mutating func setStopping(_ id: TunnelID) -> String? {
-        change(id) { ($0.isStopping, $0.claim) = (true, nil) }
-    }
-
-    private mutating func change(_ id: TunnelID, _ body: (inout Tunnel) -> Void) -> String? {
-        guard let endpoint = owners[id], let list = endpoints.index(forKey: endpoint),
-            let index = endpoints.values[list].firstIndex(where: { $0.id == id })
-        else { return nil }
-        if endpoints.values[list][index].isUnfit { unfitCount -= 1 }
-        body(&endpoints.values[list][index])
-        if endpoints.values[list][index].isUnfit { unfitCount += 1 }
-        return endpoint
-    }
-
     /// Whether the tunnel is in the table, and its agent does not wait to stop.
-    public func isStaying(_ id: TunnelID) -> Bool { self[id]?.isStopping == false }
+    public func isStaying(_ id: TunnelID) -> Bool { self[id]?.condition.isStopping == false }
 
-    /// Removes a tunnel. Returns false if it is not in the table.
+    /// Removes a tunnel. Returns its endpoint; nil if it is not in the table.
     @discardableResult
-    public mutating func remove(_ id: TunnelID) -> Bool {
+    public mutating func remove(_ id: TunnelID) -> String? {
         if self[id]?.isUnfit == true { unfitCount -= 1 }
-        guard let endpoint = owners.removeValue(forKey: id) else { return false }
+        guard let endpoint = owners.removeValue(forKey: id) else { return nil }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
-        return true
+        return endpoint
     }
 
     /// Selects the least used tunnel that is not in `tried`. Returns nil if there is none.
@@ -201,11 +163,11 @@ public struct UpstreamTable: Sendable {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let filter = Self.narrow(filter, tunnels, excluding: [])
         let admitted = tunnels.lazy.filter { filter.admits($0.service) }
-        let best = unfitCount == 0 ? .healthy : admitted.map { $0.fitness(for: filter.target) }.min()
+        let best = unfitCount == 0 ? .healthy : admitted.map { $0.condition.tier(for: filter.target) }.min()
 
         // Each session of a forward gets here, and chained lazy sequences instantiate their types at run time.
         var loops: [Int] = []
-        for tunnel in tunnels where filter.admits(tunnel.service) && tunnel.fitness(for: filter.target) == best {
+        for tunnel in tunnels where filter.admits(tunnel.service) && tunnel.condition.tier(for: filter.target) == best {
             loops.append(tunnel.id.loop)
             if loops.count == LoopList.longest { break }
         }
@@ -266,25 +228,14 @@ public struct UpstreamTable: Sendable {
     public func marks(of endpoint: String) -> Set<EndpointGossipAttribute> {
         guard let tunnels = endpoints[endpoint] else { return [] }
         let spoken = tunnels.compactMap(\.service).filter(ServiceProtocol.announced.contains)
-        let agents = tunnels.filter { !$0.isUnhealthy }.compactMap(\.agent)
-        let best = tunnels.map(\.fitness).min() ?? .unhealthy
-        var marks = Set(
-            spoken.map(EndpointGossipAttribute.speaks) + agents.map(EndpointGossipAttribute.agent)
-                + tunnels.compactMap(\.claim))
+        // A stopping agent gives up its claim, so that a replacement can connect.
+        let claims = tunnels.compactMap { $0.condition.isStopping ? nil : $0.claim }
+        var marks = Set(spoken.map(EndpointGossipAttribute.speaks) + claims)
         if let listener = listenerMark(of: endpoint) { marks.insert(listener) }
-        for tunnel in tunnels where tunnel.isStandby && !tunnel.isUnhealthy {
-            if let agent = tunnel.agent { marks.insert(.standbyAgent(agent)) }
-        }
-        if tunnels.contains(where: \.isReturning) { marks.insert(.returning) }
-        for target in Set(tunnels.flatMap(\.unresponsiveTargets)) {
-            let tier = tunnels.map { $0.fitness(for: target) }.min() ?? .unhealthy
-            if tier != best { marks.insert(.target(target, tier)) }
-        }
 
-        return marks.union(EndpointGossipAttribute.marks(announcing: best))
+        return marks.union(EndpointGossipAttribute.marks(announcing: tunnels))
             .union(tunnels.flatMap(\.offers).map(EndpointGossipAttribute.offer))
             .union(tunnels.map(\.owner).filter { $0 != .unknown }.map(EndpointGossipAttribute.owner))
-            .union(tunnels.allSatisfy(\.isStopping) ? [.stopping] : [])
     }
     /// The number of tunnels of each endpoint.
     public var listeners: [String: Int] { endpoints.mapValues(\.count) }

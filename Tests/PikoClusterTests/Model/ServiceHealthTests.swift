@@ -84,10 +84,10 @@ import Testing
         }
         #expect(selected([marks[1]]) == [ids[1]])
         #expect(selected([marks[1]], excluding: [ids[1]]) == [ids[0], ids[2]])
-        _ = table.set(ids[1], isUnhealthy: true)
+        table.update(ids[1], to: .after(.health(.refuses)))
         #expect(selected([marks[1]]) == [ids[0], ids[2]])
         #expect(!table.marks(of: "shop").contains(.unhealthy))
-        for id in ids { _ = table.set(id, isUnhealthy: true) }
+        for id in ids { table.update(id, to: .after(.health(.refuses))) }
         #expect(selected() == Set(ids))
         #expect(table.marks(of: "shop").contains(.unhealthy))
         table.remove(ids[0])
@@ -127,9 +127,9 @@ import Testing
         var table = UpstreamTable()
         let ids = (1...2).map { TunnelID(loop: 0, session: $0) }
         for id in ids { table.add(id, endpoint: "shop") }
-        _ = table.set(ids[1], isUnhealthy: true)
+        table.update(ids[1], to: .after(.health(.refuses)))
         for _ in 0..<100 { _ = table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
-        _ = table.set(ids[1], isUnhealthy: false)
+        table.update(ids[1], to: .after(.health(.healthy)))
         let next = (0..<10).map { _ in table.select(endpoint: "shop", preferredLoop: nil, excluding: []) }
         #expect(next.filter { $0 == ids[1] }.count == 5)
     }
@@ -153,12 +153,12 @@ import Testing
         #expect(selected([old]) == [ids[0]], "two services can have the same id")
         #expect(selected([old, other]) == [ids[2]], "the newest choice wins")
         #expect(selected([try #require(StickyAgentID("cccccccccccc"))]) == [ids[2]], "the cookie of an older node")
-        _ = table.setStopping(ids[0])
+        table.update(ids[0], to: .after(.health(.stopping)))
         #expect(selected([old]) == [ids[1]])
         table.remove(ids[1])
         #expect(selected([old]) == [ids[0]])
         #expect(selected([]) == [ids[2]])
-        _ = table.set(ids[2], isUnhealthy: true)
+        table.update(ids[2], to: .after(.health(.refuses)))
         #expect(selected([]) == [ids[0]])
         #expect(table.marks(of: "a") == [.unhealthy, .draining, .agent(old)])
     }

@@ -232,15 +232,17 @@ final class SimulatedTunnel {
         guard let node, node.isUp else { return }
         if !isOpen { node.tunnels[id] = nil }
         if isOpen, !isSilent {
-            if node.table.endpoint(of: id) == nil {
+            var condition = TunnelCondition(isStandby: agent.isStandby, health: dialHealth)
+            var events: [TunnelCondition.Event] = []
+            let outage = ServiceOutageReport.began(secondsAgo: isRestarting ? 0 : .max)
+            if hasOutage { events.append(.notice(.outage(outage), queueTimeout: .seconds(10))) }
+            if simulation.now < holdEnd { events.append(.standbyReturned(requestTimeout: .zero)) }
+            if agent.isStopping { events.append(.notice(.health(.stopping), queueTimeout: .zero)) }
+            for event in events { _ = condition.handle(event, now: simulation.deadline) }
+            if node.table.update(id, to: condition) == nil {
                 node.table.add(
-                    id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process,
-                    isStandby: agent.isStandby)
+                    id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process, condition: condition)
             }
-            _ = node.table.set(id, isUnhealthy: dialHealth != .healthy || hasOutage, isRestarting: isRestarting)
-            node.table.set(id, dialsTimeOut: dialHealth == .isSilent)
-            _ = node.table.set(id, isReturning: simulation.now < holdEnd)
-            if agent.isStopping { _ = node.table.setStopping(id) }
         } else {
             node.table.remove(id)
         }

@@ -214,10 +214,12 @@ final class SimulatedHop {
 
     private func open(_ tunnel: SimulatedTunnel?) {
         guard let tunnel, tunnel.isOpen else { return couldNotOpen(.noUpstreams) }
-        var admission = StreamAdmission()
-        admission.isSilent = tunnel.isSilent
+        var condition = TunnelCondition()
+        _ = condition.handle(.silenceChanged(isSilent: tunnel.isSilent), now: simulation.deadline)
+        let outage: ServiceOutageReport = tunnel.isRestarting ? .began(secondsAgo: 0) : .ended
+        _ = condition.handle(.notice(.outage(outage), queueTimeout: .max), now: simulation.deadline)
+        var admission = StreamAdmission(condition)
         admission.allowsClient = tunnel.agent.allowsClients
-        admission.isRestarting = tunnel.isRestarting
         if let error = admission.refusal(isResuming: false) {
             if error.source == .client { request.metFinalReason = true }
             return couldNotOpen(error)

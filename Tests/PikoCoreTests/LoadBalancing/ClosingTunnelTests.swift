@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // Another event loop removes the best tunnel while an `UpstreamSearch` decides, before each of its lookups in turn.
 
+import TestSupport
 import Testing
 
 @testable import PikoCore
@@ -24,15 +25,14 @@ import Testing
 
     @Test(arguments: 0..<10) func aRequestWaitsInsteadOfUsingAReturningStandby(lookup: Int) {
         node.table.add(ClosingNode.best, endpoint: "web")
-        node.table.add(ClosingNode.other, endpoint: "web", isStandby: true)
-        _ = node.table.set(ClosingNode.other, isReturning: true)
+        node.table.add(ClosingNode.other, endpoint: "web", condition: .returningStandby)
 
         #expect(decide(query, closingAtLookup: lookup) == .wait(until: now + node.queueTimeout))
     }
 
     @Test(arguments: 0..<10) func aRequestPrefersThePrimaryAtAPeerToTheLocalStandby(lookup: Int) {
         node.table.add(ClosingNode.best, endpoint: "web")
-        node.table.add(ClosingNode.other, endpoint: "web", isStandby: true)
+        node.table.add(ClosingNode.other, endpoint: "web", condition: .after(isStandby: true))
         let peer = NodeChoice(id: "peer", proxyAddress: "127.0.0.1:8000")
         node.healthyPeer = peer
 
@@ -52,9 +52,8 @@ import Testing
 
     @Test func aStickyClientDoesNotWaitForAnAgentThatHasFailedIt() throws {
         let agent = try #require(StickyAgentID("aaaaaaaabbbbcccc"))
-        node.table.add(ClosingNode.best, endpoint: "web", agent: agent)
+        node.table.add(ClosingNode.best, endpoint: "web", agent: agent, digest: AgentDigest(value: 1))
         node.table.add(ClosingNode.other, endpoint: "web", agent: StickyAgentID("ddddddddbbbbeeee"))
-        node.table.set(ClosingNode.best, dialsTimeOut: true)
         node.lookupsUntilClose = .max
         node.stickyServiceSeen = now
         var query = query
@@ -62,7 +61,7 @@ import Testing
         query.isFromPeer = true
 
         var progress = SearchProgress()
-        progress.hasTimedOut = true
+        progress.recordFailure(of: AgentDigest(value: 1))
         var search = UpstreamSearch()
         search.receive(progress)
 

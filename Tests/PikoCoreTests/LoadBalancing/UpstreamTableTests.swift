@@ -23,8 +23,8 @@ import Testing
     func removed() {
         var (table, ids) = table([0, 1])
         let (first, again) = (table.remove(ids[0]), table.remove(ids[0]))
-        #expect(first)
-        #expect(!again)
+        #expect(first == "web")
+        #expect(again == nil)
         for _ in 0..<4 { #expect(table.select(endpoint: "web", preferredLoop: nil, excluding: []) == ids[1]) }
         table.remove(ids[1])
         #expect(table.select(endpoint: "web", preferredLoop: nil, excluding: []) == nil)
