@@ -134,7 +134,9 @@ let package = Package(
         .testTarget(name: "PikoClientTests", dependencies: ["PikoCore", "PikoEngine", "PikoClient", "TestSupport"]),
         .testTarget(
             name: "PikoClusterTests",
-            dependencies: ["PikoCore", "PikoEngine", "PikoRuntime", "PikoCluster", "PikoDirectory", "TestSupport"]),
+            dependencies: [
+                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoCluster", "PikoDirectory", "TestSupport",
+            ]),
         .testTarget(name: "PikoConfigTests", dependencies: ["PikoCore", "PikoConfig", "TestSupport"]),
         .testTarget(
             name: "PikoControlTests",

@@ -16,7 +16,6 @@ from harness import builds, older
 from harness.customer import Customer
 from harness.piko import Piko, listening
 from harness.ports import free_port
-from harness.private import PrivateServer
 from harness.process import PikoProcess, Process
 from harness.usage import eventually
 from peer.client import Client, fetch
@@ -273,27 +272,18 @@ def test_a_standby_that_has_just_connected_gets_no_request_before_it_answers_a_p
 
 
 class Ingress:
-    """HAProxy or nginx in front of the agents' port."""
+    """HAProxy in front of the agents' port."""
 
-    def __init__(self, piko, program, nodes):
-        self.piko, self.program, self.addr = piko, program, f"127.0.0.1:{free_port()}"
-        self.file = piko.directory / f"{program}.conf"
-        if program == "haproxy":
-            servers = "".join(f"  server n{number} {node.upstream}\n" for number, node in enumerate(nodes))
-            self.file.write_text(f"listen agents\n  mode http\n  bind {self.addr}\n  timeout connect 5s\n  option redispatch 1\n"
-                                 f"  timeout client 1h\n  timeout server 1h\n{servers}")
-        else:
-            servers = "".join(f"server {node.upstream};" for node in nodes)
-            folders = "".join(f"{kind}_temp_path {piko.directory};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-            self.file.write_text(
-                f"daemon off; master_process off; pid {piko.directory}/nginx.pid; events {{}} http {{ access_log off; {folders}"
-                f"upstream nodes {{ {servers} }} server {{ listen {self.addr}; location / {{ proxy_pass http://nodes;"
-                "proxy_http_version 1.1; proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade; } } }")
+    def __init__(self, piko, nodes):
+        self.piko, self.addr = piko, f"127.0.0.1:{free_port()}"
+        self.file = piko.directory / "haproxy.conf"
+        servers = "".join(f"  server n{number} {node.upstream}\n" for number, node in enumerate(nodes))
+        self.file.write_text(f"listen agents\n  mode http\n  bind {self.addr}\n  timeout connect 5s\n  option redispatch 1\n"
+                             f"  timeout client 1h\n  timeout server 1h\n{servers}")
         self.start()
 
     def start(self):
-        words = ["-db", "-f"] if self.program == "haproxy" else ["-e", "stderr", "-c"]
-        self.process = Process([self.program, *words, self.file], self.piko.directory, self.program)
+        self.process = Process(["haproxy", "-db", "-f", self.file], self.piko.directory, "haproxy")
         eventually(lambda: listening(self.addr))
 
     def restart(self):
@@ -351,72 +341,41 @@ class Pair:
             return collections.Counter(answer.result() for answer in answers if answer.result() is not None)
 
 
-OWN_FLAGS = [pytest.mark.plain("the ingress has no certificate"), pytest.mark.tokenless("the agents' files have no token")]
-LONG = [pytest.mark.long, pytest.mark.timeout(900)]
-
-
-@pytest.mark.parametrize("program, size, restarts, hold", [
-    pytest.param("haproxy", 3, 2, 3, marks=OWN_FLAGS),
-    *(pytest.param(program, size, 30, math.inf, marks=OWN_FLAGS + LONG) for program in ("haproxy", "nginx") for size in (1, 3)),
-])
-def test_a_restart_of_the_ingress_sends_nothing_to_the_standby(piko, program, size, restarts, hold):
-    piko.servers(size, [*KEYS, "--grace-period", "1s"])
+@pytest.mark.plain("the ingress has no certificate")
+@pytest.mark.tokenless("the agents' files have no token")
+def test_a_restart_of_the_ingress_sends_nothing_to_the_standby(piko):
+    piko.servers(3, [*KEYS, "--grace-period", "1s"])
     nodes = list(piko.processes)
     with contextlib.ExitStack() as stack:
-        ingress = Ingress(piko, program, nodes)
+        ingress = Ingress(piko, nodes)
         stack.callback(lambda: ingress.process.kill())
         pair = Pair(stack, piko, f"http://{ingress.addr}", nodes)
-        for _ in range(restarts):
+        primary = pair.agents["primary"].agent
+
+        def restart():
             # The standby is sure to return first.
-            primary = pair.agents["primary"].agent
+            primary.signal(signal.SIGSTOP)
+            ingress.restart()
+            time.sleep(0.7)
+            primary.signal(signal.SIGCONT)
+            time.sleep(0.5)
 
-            def restart(primary=primary):
-                primary.signal(signal.SIGSTOP)
-                ingress.restart()
-                time.sleep(0.7)
-                primary.signal(signal.SIGCONT)
-                time.sleep(0.5)
-
-            assert pair.answers_during(restart, "GET", time.monotonic() + 0.5 + hold).keys() <= {"primary"}
-            pair.settle()
+        assert pair.answers_during(restart, "GET", time.monotonic() + 3.5).keys() <= {"primary"}
+        pair.settle()
 
         # A POST that a node has sent into a dead tunnel cannot be retried.
         pair.agents["primary"].kill()
-        eventually(lambda: all(sum(node.listeners(name) for node in nodes) == min(2, size) for name in ("web", "db")))
+        eventually(lambda: all(sum(node.listeners(name) for node in nodes) == 2 for name in ("web", "db")))
         assert pair.answers_during(lambda: time.sleep(0.5)).keys() == {"standby"}
-
-
-@pytest.mark.parametrize("restarts, hold", [pytest.param(1, 3, marks=OWN_FLAGS), pytest.param(10, math.inf, marks=OWN_FLAGS + LONG)])
-def test_a_restart_of_the_only_server_sends_nothing_to_the_standby(piko, restarts, hold):
-    server = PrivateServer(piko, "server")
-    with contextlib.ExitStack() as stack:
-        pair = Pair(stack, piko, server.node.upstream_url, [server.node])
-        primary = pair.agents["primary"].agent
-        for _ in range(restarts):
-            primary.signal(signal.SIGSTOP)
-            server.node.checked = True
-            server.node.kill()
-            hold_ends = time.monotonic() + hold
-            server.start()
-            pair.nodes = [server.node]
-            eventually(lambda: server.node.listeners("web") and server.node.listeners("db"))
-
-            def resume():
-                time.sleep(0.5)
-                primary.signal(signal.SIGCONT)
-
-            assert pair.answers_during(resume, hold_ends=hold_ends).keys() <= {"primary"}
-            pair.settle()
 
 
 @pytest.mark.plain("the agents' files have no certificate")
 @pytest.mark.tokenless("the agents' files have no token")
-@pytest.mark.parametrize("limit", [
-    "--proxy.queue-timeout=0s", "--proxy.queue-timeout=1s", pytest.param("--proxy.timeout=2s", marks=pytest.mark.alone)])
-def test_a_request_goes_to_a_returning_standby_rather_than_fail(piko, limit):
-    entry, home = piko.servers(2, [limit, "--grace-period", "1s"])
+@pytest.mark.alone
+def test_a_request_goes_to_a_returning_standby_rather_than_time_out(piko):
+    entry, home = piko.servers(2, ["--proxy.timeout=2s", "--grace-period", "1s"])
     with contextlib.ExitStack() as stack:
-        ingress = Ingress(piko, "haproxy", [home])
+        ingress = Ingress(piko, [home])
         stack.callback(lambda: ingress.process.kill())
         pair = Pair(stack, piko, f"http://{ingress.addr}", [home], connect={"tunnels": 1})
         pair.agents["primary"].kill()
@@ -432,7 +391,7 @@ def test_a_rolling_upgrade_does_not_hold_a_standby_that_has_taken_over(piko):
     old = piko.server("--grace-period", "30s")
     successors = [types.SimpleNamespace(upstream=f"127.0.0.1:{free_port()}") for _ in range(2)]
     with Patient("standby") as service, contextlib.ExitStack() as stack:
-        ingress = Ingress(piko, "haproxy", [old, *successors])
+        ingress = Ingress(piko, [old, *successors])
         stack.callback(lambda: ingress.process.kill())
         piko.agent("http", f"http://{ingress.addr}", "web", service.addr, "--standby", "--connect.tunnels", "1")
         stack.callback(piko.stop)

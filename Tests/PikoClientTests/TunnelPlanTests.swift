@@ -159,11 +159,11 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 1)
-        #expect(script.take(.fellSilent(1), after: 60_000) == [.wait(Backoff.floor)])
+        #expect(script.take(.tunnel(1, .fellSilent), after: 60_000) == [.wait(Backoff.floor)])
         #expect(script.plan.servingCount == 0 && script.plan.connectedNodes.isEmpty)
         #expect(script.take(.due, after: Backoff.floor) == [.dial])
         #expect(script.connect(2, "a", of: 1) == [.wait(TunnelPlan.settledAfter)])
-        #expect(script.take(.recordSighting(1)) == [])
+        #expect(script.take(.tunnel(1, .nodeResponded)) == [])
         #expect(script.take(.due, after: TunnelPlan.settledAfter) == [.release(1)])
     }
 
@@ -172,8 +172,8 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 1)
-        _ = script.take(.fellSilent(1), after: 60_000)
-        #expect(script.take(.recordSighting(1)) == [.rest])
+        _ = script.take(.tunnel(1, .fellSilent), after: 60_000)
+        #expect(script.take(.tunnel(1, .nodeResponded)) == [.rest])
         #expect(script.plan.servingCount == 1 && script.plan.connectedNodes == ["a"])
     }
 
@@ -182,10 +182,10 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 1)
-        _ = script.take(.fellSilent(1), after: 60_000)
+        _ = script.take(.tunnel(1, .fellSilent), after: 60_000)
         #expect(script.take(.due, after: Backoff.floor) == [.dial])
         _ = script.take(.failed, after: 10_000)
-        _ = script.take(.recordSighting(1))
+        _ = script.take(.tunnel(1, .nodeResponded))
         #expect(script.plan.servingCount == 0)
     }
 
@@ -195,12 +195,12 @@ import Testing
         script.start()
         _ = script.connect(1, "a", of: 1)
         #expect(script.take(.due, after: TunnelPlan.firstLook) == [.dial])
-        _ = script.take(.fellSilent(1))
-        _ = script.take(.recordSighting(1))
+        _ = script.take(.tunnel(1, .fellSilent))
+        _ = script.take(.tunnel(1, .nodeResponded))
 
         var refused = script
         _ = refused.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 1)))
-        #expect(refused.plan.isServing(1))
+        #expect(refused.plan[1]?.isServing == true)
 
         _ = script.connect(2, "a", of: 1)
         #expect(script.plan.servingCount == 1)
@@ -283,8 +283,8 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 3)
-        #expect(script.take(.toldToGo(1, nodeLeaves: true), after: 60_000) == [.wait(100)])
-        #expect(script.take(.toldToGo(1, nodeLeaves: true)) == [])  // a repeated request changes nothing
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true)), after: 60_000) == [.wait(100)])
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true))) == [])  // a repeated request changes nothing
         #expect(script.take(.due, after: 100) == [.dial])
         #expect(script.plan.connectedNodes == ["a"])
         #expect(script.connect(2, "b", of: 3) == [.wait(1000)])  // until the cluster knows about the new tunnel
@@ -299,7 +299,7 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 3)
-        var waits = [script.take(.toldToGo(1, nodeLeaves: true), after: 60_000)]
+        var waits = [script.take(.tunnel(1, .toldToGo(nodeLeaves: true)), after: 60_000)]
         for _ in 0..<9 {
             #expect(script.take(.due, after: 500) == [.dial])
             waits.append(script.take(.failed))
@@ -313,7 +313,7 @@ import Testing
     @Test("plan: if one of two tunnels is told to move, it is replaced without haste and then closed")
     func movesOne() {
         var script = settled()
-        #expect(script.take(.toldToGo(2, nodeLeaves: true)) == [.wait(1000)])
+        #expect(script.take(.tunnel(2, .toldToGo(nodeLeaves: true))) == [.wait(1000)])
         #expect(script.take(.due, after: 1000) == [.dial, .wait(2000)])  // then it is closed, replaced or not
         #expect(script.take(.alreadyConnected(AnsweringNode(id: "a", nodes: 3))) == [.wait(500)])
         #expect(script.take(.due, after: 500) == [.dial, .wait(1500)])
@@ -335,7 +335,7 @@ import Testing
     @Test("plan: with two nodes, the tunnel to the leaving node is closed at once, since there is no other node")
     func noReplacement() {
         var script = pair()
-        #expect(script.take(.toldToGo(1, nodeLeaves: true)) == [.release(1), .wait(15_000)])
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true))) == [.release(1), .wait(15_000)])
         #expect(script.take(.ended(1), after: 2000) == [.wait(1000)])  // the node may be back
         #expect(script.take(.due, after: 1000) == [.dial])
         #expect(script.take(.alreadyConnected(AnsweringNode(id: "b", nodes: 1))) == [.wait(30_000)])
@@ -344,7 +344,7 @@ import Testing
     @Test("plan: a tunnel that an overloaded node wants to move stays if there is no other node")
     func staysWhereNobodyElseIs() {
         var script = pair()
-        #expect(script.take(.toldToGo(1, nodeLeaves: false)) == [.wait(1000)])
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: false))) == [.wait(1000)])
         #expect(script.take(.due, after: 1000) == [.dial])
         #expect(script.take(.alreadyConnected(AnsweringNode(id: "b", nodes: 2)), after: 60_000) == [.wait(500)])
         #expect(script.plan.connectedNodes == ["a", "b"])
@@ -353,7 +353,7 @@ import Testing
     @Test("plan: a tunnel to a leaving node is closed after three seconds without a replacement if another is open")
     func noReplacementFound() {
         var script = settled()
-        #expect(script.take(.toldToGo(1, nodeLeaves: true)) == [.wait(1000)])
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true))) == [.wait(1000)])
         #expect(script.take(.due, after: 1000) == [.dial, .wait(2000)])
         #expect(script.take(.alreadyConnected(AnsweringNode(id: "b", nodes: 3)), after: 1500) == [])
         #expect(script.take(.due, after: 500).first == .release(1))
@@ -364,7 +364,7 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 1)
-        var waits = [script.take(.toldToGo(1, nodeLeaves: true), after: 60_000)]
+        var waits = [script.take(.tunnel(1, .toldToGo(nodeLeaves: true)), after: 60_000)]
         for _ in 0..<6 {
             guard case .wait(let wait)? = waits.last?.first else { break }
             #expect(script.take(.due, after: wait) == [.dial])
@@ -377,8 +377,8 @@ import Testing
     @Test("plan: if all tunnels are told to move at once, one is closed for each that opens")
     func movesAll() {
         var script = settled()
-        #expect(script.take(.toldToGo(1, nodeLeaves: true)) == [.wait(1000)])
-        #expect(script.take(.toldToGo(2, nodeLeaves: true)) == [.wait(100)])  // no other tunnel is left to serve
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true))) == [.wait(1000)])
+        #expect(script.take(.tunnel(2, .toldToGo(nodeLeaves: true))) == [.wait(100)])  // no other tunnel is left to serve
         #expect(script.take(.due, after: 100) == [.dial])
         #expect(script.connect(3, "c", of: 4) == [.wait(1000)])
         #expect(script.take(.due, after: 1000) == [.release(1), .dial, .wait(1900)])
@@ -392,7 +392,7 @@ import Testing
         var script = Script(wanted: 1)
         script.start()
         _ = script.connect(1, "a", of: 3)
-        _ = script.take(.toldToGo(1, nodeLeaves: true), after: 60_000)
+        _ = script.take(.tunnel(1, .toldToGo(nodeLeaves: true)), after: 60_000)
         _ = script.take(.due, after: 100)
         #expect(script.connect(2, "b", of: 3) == [.wait(1000)])
         #expect(script.take(.ended(2), after: 500) == [.wait(200)])
@@ -404,7 +404,7 @@ import Testing
     @Test("plan: a leaving tunnel that is lost before it is replaced does not change the plan")
     func leavingDies() {
         var script = settled()
-        #expect(script.take(.toldToGo(1, nodeLeaves: true)) == [.wait(1000)])
+        #expect(script.take(.tunnel(1, .toldToGo(nodeLeaves: true))) == [.wait(1000)])
         #expect(script.take(.ended(1), after: 10) == [])
         #expect(script.take(.due, after: 990) == [.dial])
         #expect(script.connect(3, "c", of: 3) == [])

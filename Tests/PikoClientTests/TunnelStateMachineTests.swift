@@ -10,7 +10,6 @@ import Testing
 struct TunnelStateMachineTests {
     /// A second shell around the plan and its first tunnel. A dial opens a tunnel to another node after 50 ms.
     private struct Listener {
-        var life = TunnelStateMachine()
         private(set) var plan = TunnelPlan(wanted: 1)
         private(set) var log: [String] = []
         private var now: Deadline = 0
@@ -27,22 +26,14 @@ struct TunnelStateMachineTests {
                 case .dial: timers["dial"] = now + 50
                 case .wait(let delay): timers["plan"] = now + delay
                 case .rest: timers["plan"] = nil
-                case .release: handle { [now] in $0.released(now: now) }
+                case .release: timers["tunnel"] = now + TunnelStateMachine.timeToSpread
                 }
             }
         }
 
-        mutating func handle(_ event: (inout TunnelStateMachine) -> TunnelStateMachine.Action) {
-            switch event(&life) {
-            case .none: break
-            case .wait(let deadline): timers["tunnel"] = deadline
-            case .sendGoAway: record("go away")
-            case .restore: take(.recordSighting(1))
-            case .replace(let cause):
-                record("\(cause)")
-                take(.fellSilent(1))
-            }
-        }
+        var life: TunnelStateMachine { plan[1]! }
+
+        mutating func handle(_ events: TunnelStateMachine.Event...) { for event in events { take(.tunnel(1, event)) } }
 
         mutating func advance(by time: TimeAmount) {
             let end = now + time
@@ -51,7 +42,9 @@ struct TunnelStateMachineTests {
                 timers[name] = nil
                 switch name {
                 case "plan": take(.due)
-                case "tunnel": handle { $0.drain() }
+                case "tunnel":
+                    record("go away")
+                    handle(.goAwayWasSent)
                 default:
                     record("successor")
                     take(.connected(2, AnsweringNode(id: "b", nodes: 2)))
@@ -65,80 +58,63 @@ struct TunnelStateMachineTests {
 
     @Test func aMovedTunnelServesUntilGossipHasSpreadItsSuccessor() {
         var listener = Listener()
-        listener.take(.toldToGo(1, nodeLeaves: false))
+        listener.handle(.toldToGo(nodeLeaves: false))
         listener.advance(by: 2_149)
-        #expect(!listener.life.isDraining && !listener.life.isEndExpected)
+        #expect(listener.life.drain == .notStarted && !listener.life.isEndExpected)
 
         listener.advance(by: 1)
         #expect(listener.log == ["150 successor", "2150 go away"])
-        #expect(listener.life.isDraining && listener.life.isEndExpected)
+        #expect(listener.life.drain == .started && listener.life.isEndExpected)
 
-        listener.life.drainDidFinish()
-        #expect(listener.life.drain() == .none)
-        #expect(!listener.life.isDraining && listener.life.isEndExpected)
-    }
-
-    @Test func aStopDoesNotWaitForGossip() {
-        var listener = Listener()
-        listener.take(.toldToGo(1, nodeLeaves: false))
-        listener.advance(by: 1_500)
-        listener.handle { $0.drain() }
-        listener.advance(by: 60_000)
-        #expect(listener.log == ["150 successor", "1500 go away"])
+        listener.handle(.goAwayWasRead)
+        #expect(listener.life.drain == .finished && listener.life.isEndExpected)
     }
 
     @Test func aQuickResumptionCostsNothing() {
         var listener = Listener()
         for _ in 0..<2 {
-            listener.life.connectionWasCut()
-            listener.handle { $0.fellSilent() }
+            listener.handle(.connectionWasCut, .fellSilent)
             listener.advance(by: 200)
-            listener.handle { $0.nodeResponded() }
+            listener.handle(.nodeResponded)
             listener.advance(by: 60_000)
         }
-        #expect(listener.log.isEmpty && listener.plan.isServing(1) && !listener.life.isEndExpected)
+        #expect(listener.log.isEmpty && listener.life.isServing && !listener.life.isEndExpected)
     }
 
-    @Test func aSlowResumptionIsReportedOnce() {
+    @Test func onlyTheFirstSlowResumptionIsAFailure() {
         var listener = Listener()
-        for _ in 0..<2 {
-            listener.life.connectionWasCut()
+        for wasReported in [false, true] {
+            listener.handle(.connectionWasCut)
             listener.advance(by: 500)
-            listener.handle { $0.resumptionFellShort(isIndirect: false) }
+            #expect(listener.life.isEndExpected == wasReported)
+            listener.handle(.resumptionFellShort(isIndirect: false))
         }
         listener.advance(by: 60_000)
-        #expect(listener.log == ["500 cut", "650 successor", "1000 expected", "2650 go away"])
+        #expect(listener.log == ["650 successor", "2650 go away"])
     }
 
     @Test func aSilentTunnelServesAgainIfItsNodeRespondsBeforeTheDial() {
         var listener = Listener()
-        listener.handle { $0.fellSilent() }
+        listener.handle(.fellSilent)
         listener.advance(by: 99)
-        listener.handle { $0.nodeResponded() }
+        listener.handle(.nodeResponded)
         listener.advance(by: 60_000)
-        #expect(listener.log == ["0 silence"] && listener.plan.isServing(1))
-        #expect(listener.life.nodeResponded() == .restore(wasSuspect: true))
+        #expect(listener.log.isEmpty && listener.life.isServing && listener.life.path == .suspect)
     }
 
     @Test func aTunnelThroughAnotherNodeNeverServesAgain() {
         var listener = Listener()
-        listener.life.connectionWasCut()
-        listener.handle { $0.resumptionFellShort(isIndirect: true) }
-        listener.handle { $0.fellSilent() }
-        listener.handle { $0.nodeResponded() }
+        listener.handle(.connectionWasCut, .resumptionFellShort(isIndirect: true), .fellSilent, .nodeResponded)
         listener.advance(by: 60_000)
-        #expect(listener.log == ["0 expected", "0 silence", "150 successor", "2150 go away"])
+        #expect(listener.log == ["150 successor", "2150 go away"])
     }
 
-    @Test func neitherANewTokenNorTheCutOfADrainingTunnelIsAFailure() {
-        var renewed = TunnelStateMachine()
-        renewed.connectionWasCut()
-        #expect(renewed.tokenWasReplaced() == .replace(.expected))
-        #expect(renewed.fellSilent() == .none)
-        #expect(renewed.isEndExpected)
+    @Test func aNewTokenReplacesATunnelThatIsResuming() {
+        var listener = Listener()
+        listener.handle(.connectionWasCut, .tokenWasReplaced)
+        #expect(listener.life.isResuming && listener.life.isEndExpected)
 
-        var draining = TunnelStateMachine()
-        #expect(draining.drain() == .sendGoAway)
-        #expect(draining.resumptionFellShort(isIndirect: false) == .replace(.expected))
+        listener.advance(by: 60_000)
+        #expect(listener.log == ["150 successor", "2150 go away"])
     }
 }

@@ -1,94 +1,117 @@
 // SPDX-License-Identifier: MIT
-// The life of one open tunnel of an agent. Pure; `UpstreamTunnels` carries out its actions.
+// The life of one open tunnel of an agent. Pure; `TunnelPlan` has one for each tunnel.
 
 import PikoCore
 
-/// A tunnel drains, and its path fails, independently of each other, so it has a state for each. `TunnelPlan` decides
-/// which tunnels the listener needs. This decides what the plan learns of one tunnel, and which events are failures: a
-/// tunnel that is known to be on its way out is not reported again when it is cut or closes.
-struct TunnelStateMachine {
-    enum Action: Equatable {
-        case none
-        case wait(until: Deadline)
-        case sendGoAway
-        /// Ask the plan for a successor. Open streams continue.
-        case replace(Cause)
-        /// Offer the tunnel to the plan again.
-        case restore(wasSuspect: Bool)
+/// The plan gives a tunnel up, the tunnel drains, and its path fails, independently of each other, so it has a state
+/// for each. A tunnel that is known to be on its way out is not reported as a failure when it is cut or closes.
+struct TunnelStateMachine: Sendable {
+    enum Event: Equatable {
+        /// The node asked the agent to move the tunnel to another node.
+        case toldToGo(nodeLeaves: Bool)
+        /// The node does not answer pings. It may recover.
+        case fellSilent
+        case nodeResponded
+        case connectionWasCut
+        /// The resumption takes long, or has succeeded only through another node.
+        case resumptionFellShort(isIndirect: Bool)
+        /// The tunnel is replaced like a silent one: the same node may get its successor, and it serves until then.
+        case tokenWasReplaced
+        case goAwayWasSent
+        /// No more streams can arrive.
+        case goAwayWasRead
     }
 
-    enum Cause { case silence, cut, expected }
-
-    /// After `drained`, the node has read the go away and no more streams can arrive.
-    private enum Stage { case serving, released, draining, drained }
+    enum Departure: Equatable {
+        case move
+        case nodeShutdown(since: Deadline)
+        /// After a dial has begun or reached its node, the node may have replaced the tunnel, so it never serves again.
+        case silence(mayReturn: Bool)
+    }
 
     /// A `suspect` tunnel had to be replaced at some point. An `indirect` one was resumed through another node, so it
     /// only finishes its streams.
-    private enum Path: Comparable { case intact, suspect, indirect }
+    enum Path: Comparable { case intact, suspect, indirect }
 
-    private enum Link {
-        case connected(Path)
-        /// The plan learns of a cut only if the resumption is not quick.
-        case resuming(Path)
+    enum Drain { case notStarted, started, finished }
+
+    private enum Stage: Equatable {
+        case serving
+        case leaving(Departure)
+        case released(Departure)
     }
 
     /// Time until all nodes of a cluster have learned of a new tunnel by gossip.
-    private static let timeToSpread: TimeAmount = .seconds(1)
+    static let timeToSpread: TimeAmount = .seconds(1)
 
+    let number: UInt32
+    let node: String?
+    let since: Deadline
     private var stage: Stage = .serving
-    private var link: Link = .connected(.intact)
+    private(set) var drain: Drain = .notStarted
+    private(set) var path: Path = .intact
+    /// A cut needs no replacement if the resumption is quick.
+    private(set) var isResuming: Bool = false
 
-    private var path: Path {
-        switch link {
-        case .connected(let path), .resuming(let path): path
+    init(number: UInt32, node: String?, since: Deadline) {
+        self.number = number
+        self.node = node
+        self.since = since
+    }
+
+    private var departure: Departure? {
+        switch stage {
+        case .serving: nil
+        case .leaving(let departure), .released(let departure): departure
         }
     }
 
-    /// Whether the node may still open streams, because it has not read the go away yet.
-    var isDraining: Bool { stage == .draining }
-    var isEndExpected: Bool { stage == .draining || stage == .drained || path != .intact }
+    var isServing: Bool { stage == .serving }
+    var isLeaving: Bool { if case .leaving = stage { true } else { false } }
+    var wasSilent: Bool { if case .silence = departure { true } else { false } }
+    var nodeLeavesSince: Deadline? { if case .nodeShutdown(let since) = departure { since } else { nil } }
+    var isEndExpected: Bool { drain != .notStarted || path != .intact }
 
-    /// The tunnel drains after a delay, because other nodes use it until they have learned of its replacement.
-    mutating func released(now: Deadline) -> Action {
-        assert(stage == .serving, "the plan releases a tunnel once, and not after the listener has begun to stop")
-        stage = .released
-        return .wait(until: now + Self.timeToSpread)
-    }
-
-    /// The delay is over, or the listener stops.
-    mutating func drain() -> Action {
-        guard stage != .draining, stage != .drained else { return .none }
-        stage = .draining
-        return .sendGoAway
-    }
-
-    mutating func drainDidFinish() { stage = .drained }
-
-    mutating func connectionWasCut() { link = .resuming(path) }
-
-    mutating func fellSilent() -> Action {
-        guard case .connected = link else { return .none }
-        link = .connected(max(path, .suspect))
-        return .replace(.silence)
-    }
-
-    mutating func nodeResponded() -> Action {
-        link = .connected(path)
-        return path == .indirect ? .none : .restore(wasSuspect: path == .suspect)
-    }
-
-    /// The resumption takes long, or has succeeded only through another node.
-    mutating func resumptionFellShort(isIndirect: Bool) -> Action {
-        defer { link = .connected(max(path, isIndirect ? .indirect : .suspect)) }
-        return .replace(isIndirect || isEndExpected ? .expected : .cut)
-    }
-
-    /// The tunnel is replaced like a silent one: the same node may get its successor, and it serves until then.
-    mutating func tokenWasReplaced() -> Action {
-        switch link {
-        case .connected(let path): link = .connected(max(path, .suspect))
-        case .resuming(let path): link = .resuming(max(path, .suspect))
+    /// Returns whether the plan has to decide again.
+    /// - Parameter isNeeded: the listener has too few serving tunnels.
+    mutating func handle(_ event: Event, isNeeded: Bool, now: Deadline) -> Bool {
+        switch event {
+        case .toldToGo(let nodeLeaves):
+            if isServing { stage = .leaving(nodeLeaves ? .nodeShutdown(since: now) : .move) }
+            return true
+        case .fellSilent where isResuming: break
+        case .fellSilent, .tokenWasReplaced: return leave(withPath: .suspect)
+        case .resumptionFellShort(let isIndirect):
+            isResuming = false
+            return leave(withPath: isIndirect ? .indirect : .suspect)
+        case .nodeResponded:
+            isResuming = false
+            if isNeeded, path != .indirect, stage == .leaving(.silence(mayReturn: true)) { stage = .serving }
+            return path != .indirect
+        case .connectionWasCut: isResuming = true
+        case .goAwayWasSent: drain = .started
+        case .goAwayWasRead: drain = .finished
         }
-        return .replace(.expected)
+        return false
+    }
+
+    private mutating func leave(withPath new: Path) -> Bool {
+        path = max(path, new)
+        if isServing { stage = .leaving(.silence(mayReturn: true)) }
+        return true
+    }
+
+    mutating func dialDidBegin() {
+        if isLeaving, wasSilent { stage = .leaving(.silence(mayReturn: false)) }
+    }
+
+    /// A tunnel can fall silent and recover during one dial, which its node accepts as the replacement.
+    mutating func nodeDidAcceptDial() {
+        if isServing, path != .intact { stage = .leaving(.move) } else { dialDidBegin() }
+    }
+
+    mutating func release() {
+        guard case .leaving(let departure) = stage else { return assertionFailure("only a leaving tunnel is released") }
+        stage = .released(departure)
     }
 }

@@ -18,12 +18,7 @@ struct TunnelPlan: Sendable {
         /// The dial was refused because the load balancer chose a node that already has a tunnel of this listener.
         case alreadyConnected(AnsweringNode)
         case failed
-        /// The node asked the agent to move the tunnel to another node.
-        case toldToGo(UInt32, nodeLeaves: Bool)
-        /// The server does not answer pings on the tunnel. It may recover.
-        case fellSilent(UInt32)
-        /// The server answers again.
-        case recordSighting(UInt32)
+        case tunnel(UInt32, TunnelStateMachine.Event)
         /// The tunnel has closed, for any reason.
         case ended(UInt32)
         /// Another listener of the agent has a new connection that this one can use, too.
@@ -38,25 +33,8 @@ struct TunnelPlan: Sendable {
         case wait(TimeAmount)
         /// Stop the timer.
         case rest
-        /// Drain the tunnel: it accepts no new streams and closes after its last one.
+        /// Drain the tunnel after a delay: other nodes use it until they have learned of its replacement.
         case release(UInt32)
-    }
-
-    private enum State { case serving, leaving, released }
-
-    private struct Tunnel {
-        let number: UInt32
-        let node: String?
-        let since: Deadline
-        var state = State.serving
-        var nodeLeaves = false
-        /// Whether the tunnel fell silent and has not recovered since.
-        var wasSilent = false
-        /// After it fell silent, a dial began or reached its node. The node may have replaced the tunnel, so it never
-        /// serves again.
-        var isObsolete = false
-        /// When it last fell silent or was asked to move.
-        var toldAt: Deadline = .distantPast
     }
 
     private enum Need { case none, tunnel, look }
@@ -101,7 +79,7 @@ struct TunnelPlan: Sendable {
     var isInUse = false
     private var lastServed: Deadline = .distantPast
     private let wanted: Int
-    private var tunnels: [Tunnel] = []
+    private var tunnels: [TunnelStateMachine] = []
     /// The size of the cluster, as reported by the last node that answered.
     private var nodes = 1
     private var backoff = Backoff()
@@ -126,18 +104,13 @@ struct TunnelPlan: Sendable {
         case .started: dialAt = now
         case .due: armedAt = nil
         case .nodeFound: if need != .none { dialAt = now }
-        case .connected(let number, let node): connected(Tunnel(number: number, node: node.id, since: now), node)
+        case .connected(let number, let node): connected(number, to: node, now)
         case .alreadyConnected(let node):
             isDialling = false
             if node.nodes > nodes { rotated = 0 }
             nodes = node.nodes
         case .failed: isDialling = false
-        case .toldToGo(let number, let nodeLeaves):
-            guard let index = beginLeaving(number, now) else { break }
-            tunnels[index].nodeLeaves = nodeLeaves
-            hurriesUntil = now + Self.hurry
-        case .fellSilent(let number): if let index = beginLeaving(number, now) { tunnels[index].wasSilent = true }
-        case .recordSighting(let number): recordSighting(number)
+        case .tunnel(let number, let event): guard record(event, of: number, now: now) else { return [] }
         case .ended(let number): ended(number, now)
         }
         var directives = releases(now)
@@ -153,63 +126,56 @@ struct TunnelPlan: Sendable {
     var connectedNodes: [String] { tunnels.compactMap { $0.wasSilent ? nil : $0.node } }
 
     /// The nodes with a tunnel that was not released. Only these cannot get another one.
-    var occupiedNodes: [String] { tunnels.compactMap { $0.wasSilent || $0.state == .released ? nil : $0.node } }
+    var occupiedNodes: [String] { tunnels.filter { $0.isServing || $0.isLeaving && !$0.wasSilent }.compactMap(\.node) }
 
     /// The number of tunnels that serve and are not about to be closed.
-    var servingCount: Int { count(.serving) }
+    var servingCount: Int { tunnels.count(where: \.isServing) }
 
-    func isServing(_ number: UInt32) -> Bool { tunnels.contains { $0.number == number && $0.state == .serving } }
+    subscript(number: UInt32) -> TunnelStateMachine? { tunnels.first { $0.number == number } }
 
     /// Whether the listener depends on one node, although it wants more and the cluster has more.
     var reach: TunnelNotice {
         rotated >= Self.reportedRotations && servingCount == 1 && goal > 1 ? .oneNodeOnly : .enoughNodes
     }
 
-    private func count(_ state: State) -> Int { tunnels.reduce(0) { $0 + ($1.state == state ? 1 : 0) } }
+    private var leavingCount: Int { tunnels.count(where: \.isLeaving) }
 
     // MARK: What an event changes
 
-    private mutating func connected(_ tunnel: Tunnel, _ node: AnsweringNode) {
+    private mutating func connected(_ number: UInt32, to node: AnsweringNode, _ now: Deadline) {
         isDialling = false
-
-        // A tunnel can fall silent and recover during one dial, which its node accepts as the replacement.
-        for (index, former) in tunnels.enumerated()
-        where node.id != nil && former.node == node.id && former.toldAt != .distantPast {
-            _ = beginLeaving(former.number, tunnel.since)
-            tunnels[index].isObsolete = true
+        for (index, former) in tunnels.enumerated() where node.id != nil && former.node == node.id {
+            tunnels[index].nodeDidAcceptDial()
+            if former.isServing, !tunnels[index].isServing { prove(former, now) }
         }
 
-        tunnels.append(tunnel)
+        tunnels.append(TunnelStateMachine(number: number, node: node.id, since: now))
         if node.id != nil { nodes = node.nodes }
         rotated = 0
         looks.reset()
     }
 
-    /// Returns the tunnel's index; nil if it was not serving.
-    private mutating func beginLeaving(_ number: UInt32, _ now: Deadline) -> Int? {
-        guard let index = tunnels.firstIndex(where: { $0.number == number && $0.state == .serving }) else { return nil }
-        tunnels[index].state = .leaving
-        tunnels[index].toldAt = now
-        prove(tunnels[index], now)
-        return index
-    }
+    /// Passes an event to one tunnel, and returns whether the plan has to decide again. A listener that stops calls
+    /// only this.
+    @discardableResult
+    mutating func record(_ event: TunnelStateMachine.Event, of number: UInt32, now: Deadline) -> Bool {
+        guard let index = tunnels.firstIndex(where: { $0.number == number }) else { return false }
+        let wasServing = tunnels[index].isServing
+        let isNeeded = servingCount < goal
+        guard tunnels[index].handle(event, isNeeded: isNeeded, now: now) else { return false }
 
-    /// The tunnel returns to service, unless a replacement is being dialled or already exists.
-    private mutating func recordSighting(_ number: UInt32) {
-        guard let index = tunnels.firstIndex(where: { $0.number == number }), tunnels[index].wasSilent,
-            tunnels[index].state == .leaving, !tunnels[index].isObsolete, servingCount < goal
-        else { return }
-        tunnels[index].state = .serving
-        tunnels[index].wasSilent = false
+        if wasServing, !tunnels[index].isServing { prove(tunnels[index], now) }
+        if wasServing, case .toldToGo = event { hurriesUntil = now + Self.hurry }
+        return true
     }
 
     private mutating func ended(_ number: UInt32, _ now: Deadline) {
         guard let index = tunnels.firstIndex(where: { $0.number == number }) else { return }
-        if tunnels[index].state == .serving { prove(tunnels[index], now) }
+        if tunnels[index].isServing { prove(tunnels[index], now) }
         tunnels.remove(at: index)
     }
 
-    private mutating func prove(_ tunnel: Tunnel, _ now: Deadline) {
+    private mutating func prove(_ tunnel: TunnelStateMachine, _ now: Deadline) {
         if now - tunnel.since >= Self.provenAfter { backoff.reset() }
     }
 
@@ -217,12 +183,12 @@ struct TunnelPlan: Sendable {
 
     /// Whether all serving tunnels lead to original nodes. Those report neither their name nor the size of their
     /// cluster, so the plan keeps only one tunnel.
-    private var knowsOriginalsOnly: Bool { tunnels.allSatisfy { $0.state != .serving || $0.node == nil } }
+    private var knowsOriginalsOnly: Bool { tunnels.allSatisfy { !$0.isServing || $0.node == nil } }
 
     /// The number of tunnels to maintain now. Nodes that are shutting down do not count.
     private var goal: Int {
         if servingCount > 0 && knowsOriginalsOnly { return 1 }
-        return min(wanted, max(nodes - tunnels.count { $0.nodeLeaves }, 1))
+        return min(wanted, max(nodes - tunnels.count { $0.nodeLeavesSince != nil }, 1))
     }
 
     private var need: Need {
@@ -234,30 +200,30 @@ struct TunnelPlan: Sendable {
     /// Releases leaving tunnels: one for each settled tunnel beyond the goal. A tunnel to a node that is shutting down
     /// is also released after `replacedWithin`, even without a replacement.
     private mutating func releases(_ now: Deadline) -> [Directive] {
-        let serving = tunnels.filter { $0.state == .serving }
+        let serving = tunnels.filter(\.isServing)
         let unsettled = serving.filter { now - $0.since < Self.settledAfter }
-        var surplus = serving.count - unsettled.count + count(.leaving) - goal
+        var surplus = serving.count - unsettled.count + leavingCount - goal
         defer { settlesAt = nextRelease(unsettled, after: now) }
         guard serving.count > unsettled.count else { return [] }
         var directives: [Directive] = []
-        for index in tunnels.indices where tunnels[index].state == .leaving {
-            guard surplus > 0 || isOverdue(tunnels[index], now) else { continue }
-            tunnels[index].state = .released
+        for index in tunnels.indices where tunnels[index].isLeaving {
+            guard surplus > 0 || overdueAt(tunnels[index]) ?? .distantFuture <= now else { continue }
+            tunnels[index].release()
             surplus -= 1
             directives.append(.release(tunnels[index].number))
         }
         return directives
     }
 
-    private func isOverdue(_ tunnel: Tunnel, _ now: Deadline) -> Bool {
-        tunnel.nodeLeaves && now - tunnel.toldAt >= Self.replacedWithin
+    private func overdueAt(_ tunnel: TunnelStateMachine) -> Deadline? {
+        tunnel.nodeLeavesSince.map { $0 + Self.replacedWithin }
     }
 
     /// When another tunnel may be released; nil if that does not depend on time alone.
-    private func nextRelease(_ unsettled: [Tunnel], after now: Deadline) -> Deadline? {
-        let leaving = tunnels.filter { $0.state == .leaving }
+    private func nextRelease(_ unsettled: [TunnelStateMachine], after now: Deadline) -> Deadline? {
+        let leaving = tunnels.filter(\.isLeaving)
         guard !leaving.isEmpty, servingCount > 0 else { return nil }
-        let overdue = leaving.filter(\.nodeLeaves).map { $0.toldAt + Self.replacedWithin }
+        let overdue = leaving.compactMap(overdueAt)
         return (unsettled.map { $0.since + Self.settledAfter } + overdue).filter { $0 > now }.min()
     }
 
@@ -275,7 +241,7 @@ struct TunnelPlan: Sendable {
         dialAt = nil
         guard !isDialling, need != .none else { return [] }
         isDialling = true
-        for index in tunnels.indices where tunnels[index].wasSilent { tunnels[index].isObsolete = true }
+        for index in tunnels.indices { tunnels[index].dialDidBegin() }
         return [.dial]
     }
 
@@ -294,7 +260,7 @@ struct TunnelPlan: Sendable {
         return backoff.next(random, atLeast: isUrgent ? Backoff.floor : Self.calmCeiling, atMost: most)
     }
 
-    private var hurryCeiling: TimeAmount { nodes <= 1 && count(.leaving) > 0 ? Self.loneCeiling : Self.hurryCeiling }
+    private var hurryCeiling: TimeAmount { nodes <= 1 && leavingCount > 0 ? Self.loneCeiling : Self.hurryCeiling }
 
     private mutating func rotate(_ random: Double) -> TimeAmount {
         var ceiling = Backoff(from: Self.rotationFloor, to: Self.rotationCeiling).delay(afterRetries: rotated)

@@ -13,7 +13,6 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let number: UInt32
         let session: TunnelSession
         let node: TunnelNode
-        var life = TunnelStateMachine()
         var token: TunnelTokenRenewal
         var timer: Timer?
         var resumer: SessionResumer?
@@ -140,7 +139,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// The number of open streams, plus the idle tunnels on which the server may still open streams because it has not
     /// read the go away yet.
-    public var busyCount: Int { tunnels.reduce(0) { $0 + max($1.session.streamCount, $1.life.isDraining ? 1 : 0) } }
+    public var busyCount: Int {
+        tunnels.reduce(0) { $0 + max($1.session.streamCount, plan[$1.number]?.drain == .started ? 1 : 0) }
+    }
 
     /// Asks the nodes to send streams here only if the endpoint has no other agent.
     /// - Parameter time: for how long the open connections still resume.
@@ -164,7 +165,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// last stream.
     public func goAway() {
         guard beginToStop() else { return }
-        for tunnel in tunnels { perform(tunnel.life.drain(), on: tunnel) }
+        tunnels.forEach(drain)
         // Its node may be dead, and no stream is worth the wait.
         for tunnel in tunnels where tunnel.session.isCut && tunnel.session.streamCount == 0 {
             tunnel.session.abort()
@@ -211,7 +212,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// the plan started it.
     @discardableResult
     private func take(_ event: TunnelPlan.Event) -> TimeAmount? {
-        guard stage == .running else { return nil }
+        guard stage == .running else {
+            if case .tunnel(let number, let event) = event { plan.record(event, of: number, now: loop.now) }
+            return nil
+        }
         plan.isMissed = settings.service.hasConnections && resumables.areAwaited
         var wait: TimeAmount?
         let wasConnected = plan.servingCount > 0
@@ -226,7 +230,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
                 arm(wait ?? .zero)
             case .rest: timer = nil
             case .release(let number):
-                tunnels.first { $0.number == number }.map { perform($0.life.released(now: loop.now), on: $0) }
+                guard let tunnel = tunnels.first(where: { $0.number == number }) else { break }
+                tunnel.timer = Timer(on: loop) { [unowned self, unowned tunnel] in drain(tunnel) }
+                tunnel.timer?.arm(TunnelStateMachine.timeToSpread)
             }
         }
         return wait
@@ -245,7 +251,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// The number of tunnels that are serving now.
     public var servingCount: Int { plan.servingCount }
 
-    package var servingSessions: [TunnelSession] { tunnels.filter { plan.isServing($0.number) }.map(\.session) }
+    package var servingSessions: [TunnelSession] {
+        tunnels.filter { plan[$0.number]?.isServing == true }.map(\.session)
+    }
 
     /// See `PathCheckSchedule`.
     package var isInUse: Bool {
@@ -437,28 +445,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     private func tunnel(of session: TunnelSession) -> Tunnel? { tunnels.first { $0.session === session } }
 
-    private func perform(_ action: TunnelStateMachine.Action, on tunnel: Tunnel) {
-        switch action {
-        case .none: break
-        case .wait(let deadline):
-            tunnel.timer = Timer(on: loop) { [unowned self, unowned tunnel] in
-                perform(tunnel.life.drain(), on: tunnel)
-            }
-            tunnel.timer?.arm(deadline - loop.now)
-        case .sendGoAway: tunnel.session.goAway()
-        case .replace(.expected): take(.fellSilent(tunnel.number))
-        case .replace(.cut): recordFailure("the connection was cut", .fellSilent(tunnel.number))
-        case .replace(.silence):
-            // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next
-            // ping, and count as serving until then.
-            for tunnel in tunnels { tunnel.session.checkPeer() }
-            handler.tunnels(self, pathDidFail: .silent)
-            settings.server.segmentClamp.didStall(stuckBytes: tunnel.session.stuckBytes)
-            recordFailure("no response from the server", .fellSilent(tunnel.number))
-        case .restore(let wasSuspect):
-            if wasSuspect { settings.server.segmentClamp.didRecover(stuckBytes: tunnel.session.stuckBytes) }
-            take(.recordSighting(tunnel.number))
-        }
+    private func drain(_ tunnel: Tunnel) {
+        guard plan[tunnel.number]?.drain ?? .notStarted == .notStarted else { return }
+        take(.tunnel(tunnel.number, .goAwayWasSent))
+        tunnel.session.goAway()
     }
 
     public func session(_ session: TunnelSession, didAccept stream: Connection) {
@@ -483,7 +473,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         case .shared, .noCertificate, .certificateLimit: handler.tunnels(self, didReceiveNotice: notice)
         case .oldKey: renewToken(of: tunnel)
         case .tokenExpires: presentToken(in: tunnel)
-        default: take(.toldToGo(tunnel.number, nodeLeaves: notice != .tooManyHere))
+        default: take(.tunnel(tunnel.number, .toldToGo(nodeLeaves: notice != .tooManyHere)))
         }
     }
 
@@ -494,7 +484,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         else { return }
 
         guard request.tokenHash == tunnel.token.accepted else {
-            return perform(tunnel.life.tokenWasReplaced(), on: tunnel)
+            take(.tunnel(tunnel.number, .tokenWasReplaced))
+            return
         }
         if !exchange(&tunnel.token.isNewOneRequested, with: true) { handler.tunnels(self, didReceiveNotice: .oldKey) }
     }
@@ -521,7 +512,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     public func sessionIsServed(_ session: TunnelSession) {
         guard let tunnel = tunnel(of: session) else { return }
-        tunnel.life.drainDidFinish()
+        take(.tunnel(tunnel.number, .goAwayWasRead))
         if !keepsDrainedTunnels || !tunnel.supports(.anyNotice) { session.close() }
         if stage == .stopping { handler.tunnelsDidServe(self) }
     }
@@ -550,7 +541,19 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if isSilent, settings.service.hasConnections { resumables.tunnelDidFallSilent() }
         if isSilent, session.isInUse { prepareResumer(of: tunnel) }
         tunnel.resumer?.silenceDidChange(isSilent: isSilent)
-        perform(isSilent ? tunnel.life.fellSilent() : tunnel.life.nodeResponded(), on: tunnel)
+
+        if !isSilent {
+            let wasSuspect = plan[tunnel.number]?.path == .suspect
+            if wasSuspect { settings.server.segmentClamp.didRecover(stuckBytes: session.stuckBytes) }
+            take(.tunnel(tunnel.number, .nodeResponded))
+        } else if plan[tunnel.number]?.isResuming == false {
+            // The cause may be on this side, such as a new address. An idle tunnel would notice that only at its next
+            // ping, and count as serving until then.
+            for tunnel in tunnels { tunnel.session.checkPeer() }
+            handler.tunnels(self, pathDidFail: .silent)
+            settings.server.segmentClamp.didStall(stuckBytes: session.stuckBytes)
+            recordFailure("no response from the server", .tunnel(tunnel.number, .fellSilent))
+        }
     }
 
     public func sessionDidClose(_ session: TunnelSession, error: EngineError?) {
@@ -558,7 +561,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         let tunnel = tunnels.remove(at: index)
         shared?.tunnelDidClose()
         handler.tunnels(self, didClose: error)
-        if tunnel.life.isEndExpected {
+        if plan[tunnel.number]?.isEndExpected != false {
             take(.ended(tunnel.number))
         } else {
             handler.tunnels(self, pathDidFail: .broken)
@@ -576,7 +579,7 @@ extension UpstreamTunnels {
         if stage == .stopping, session.streamCount == 0 { return session.abort() }
 
         handler.tunnels(self, pathDidFail: .broken)
-        tunnel.life.connectionWasCut()
+        take(.tunnel(tunnel.number, .connectionWasCut))
         prepareResumer(of: tunnel)
         tunnel.resumer?.connectionWasLost()
     }
@@ -601,7 +604,9 @@ extension UpstreamTunnels {
     /// Dials a replacement for each tunnel that runs on this connection. Its open streams continue.
     func replaceTunnels(on connection: TunnelSession, isIndirect: Bool) {
         for tunnel in tunnels where tunnel.session.runs(on: connection) {
-            perform(tunnel.life.resumptionFellShort(isIndirect: isIndirect), on: tunnel)
+            let event = TunnelPlan.Event.tunnel(tunnel.number, .resumptionFellShort(isIndirect: isIndirect))
+            let isExpected = isIndirect || plan[tunnel.number]?.isEndExpected != false
+            if isExpected { take(event) } else { recordFailure("the connection was cut", event) }
         }
     }
 }

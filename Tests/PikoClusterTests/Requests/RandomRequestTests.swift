@@ -35,6 +35,46 @@ extension RequestSimulation {
         return simulation
     }
 
+    /// Paths that stall for a few seconds, while agents dial for their second tunnel.
+    static func withStalls(seed: UInt64) -> RequestSimulation {
+        let simulation = RequestSimulation(nodes: Int(seed % 2) + 1, seed: seed)
+        for number in 0..<20 {
+            let agent = SimulatedAgent(of: "e\(number)", in: simulation).start()
+            let time = simulation.number(6_000...15_000)
+            simulation.at(time) { [unowned simulation] in
+                agent.openTunnels.first?.dropPackets(
+                    for: simulation.number(3_000...6_000), noticedAfter: simulation.number(2_000...4_800),
+                    isNodePaused: simulation.oneIn(2))
+            }
+            SimulatedRequest(.get, to: agent.endpoint, at: time + simulation.number(0...6_000), in: simulation)
+        }
+        return simulation
+    }
+
+    /// The ingress crashes under a primary and a standby. With an even seed, the primary does not return.
+    static func withIngressCrash(seed: UInt64) -> RequestSimulation {
+        let simulation = RequestSimulation(nodes: Int(seed % 3) + 1, loops: Int(seed % 17 % 16) + 1, seed: seed)
+        simulation.pingsIdleTunnels = true
+        if seed % 4 == 0 { simulation.requestTimeout = simulation.number(1_500...4_000) }
+
+        let primary = SimulatedAgent(in: simulation).start()
+        // Each tunnel has a hold of its own, so two in a row could take up the whole timeout.
+        let standby = SimulatedAgent(at: simulation.requestTimeout > 0 ? [0] : nil, in: simulation)
+        standby.isStandby = true
+        simulation.at(simulation.number(3_000...7_500)) { standby.start() }
+        simulation.at(8_000) { [unowned simulation] in
+            simulation.restartIngress(for: simulation.number(200...1_500), closingWithin: 100)
+            if seed % 2 == 0 { primary.kill() }
+        }
+
+        // A POST that is sent into a dead tunnel fails.
+        for start in Array(stride(from: UInt64(8_000), to: 8_100, by: 10)) + stride(from: 8_200, to: 13_000, by: 200) {
+            let kind: SimulatedRequest.Kind = start > 8_100 && simulation.oneIn(2) ? .post : .get
+            SimulatedRequest(kind, via: simulation.index(below: simulation.nodes.count), at: start, in: simulation)
+        }
+        return simulation
+    }
+
     private func addHiccups(at times: [UInt64]) {
         balancesAcrossCluster = oneIn(4)
         for speaks in [ServiceProtocol.http, .tcp] {
@@ -146,13 +186,28 @@ extension RequestSimulation {
         print("\(scenarios) scenarios: \(served) requests served, \(attempts) attempts")
     }
 
-    @Test func hiccupsFailNoRequest() {
+    /// Runs a family of scenarios. `isRight` must hold for each request, besides the assertions.
+    private func check(_ make: (UInt64) -> RequestSimulation, isRight: (SimulatedRequest, UInt64) -> Bool) {
         let environment = ProcessInfo.processInfo.environment
         let count = max((environment["PIKO_SCENARIOS"].flatMap { UInt64($0) } ?? 0) / 100, 24)
         for seed in environment["PIKO_SEED"].flatMap({ UInt64($0) }).map({ $0..<$0 + 1 }) ?? 0..<count {
-            let simulation = RequestSimulation.withHiccups(seed: seed)
-            let violations = simulation.run() + simulation.requests.filter { $0.outcome != .served }.map(\.description)
+            let simulation = make(seed)
+            let violations = simulation.run() + simulation.requests.filter { !isRight($0, seed) }.map(\.description)
             if let first = violations.first { Issue.record("PIKO_SEED=\(seed): \(first)") }
+        }
+    }
+
+    @Test func hiccupsFailNoRequest() {
+        check(RequestSimulation.withHiccups) { request, _ in request.outcome == .served }
+    }
+
+    @Test func stallsFailNoRequest() {
+        check(RequestSimulation.withStalls) { request, _ in request.outcome == .served }
+    }
+
+    @Test func aCrashOfTheIngressMovesRequestsOnlyIfThePrimaryIsGone() {
+        check(RequestSimulation.withIngressCrash) { request, seed in
+            request.outcome == .failed(.timeout) || request.outcome == .served && request.usedStandby == (seed % 2 == 0)
         }
     }
 

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: MIT
-// Requests in a `SimulatedCluster`. Gossip, the directory, the selection, `HTTPExchange`, `UpstreamSearch` and
-// `OutageTracker` are real. Sockets, clocks, agents and services are models. Times are virtual milliseconds.
+// Requests in a `SimulatedCluster`. Gossip, the directory, the selection, `HTTPExchange`, `UpstreamSearch`,
+// `TunnelPlan`, `TunnelCondition` and `OutageTracker` are real. Sockets, clocks and services are models. Times are
+// virtual milliseconds.
 
 @testable import PikoCluster
 @testable import PikoCore
 @testable import PikoDirectory
 
 final class RequestSimulation {
-    static let queueTimeout: UInt64 = 10_000
-    static let standbyHold: UInt64 = 3_000
     static let dialTimeout: UInt64 = 10_000
     static let peerDialTimeout: UInt64 = 1_000
     /// Time in which gossip spreads a change, even on the worst of the simulated networks.
@@ -18,6 +17,11 @@ final class RequestSimulation {
     var random: SeededRandomGenerator
     let loops: Int
     var balancesAcrossCluster = false
+    var queueTimeout: UInt64 = 10_000
+    /// `proxy.timeout`; 0: no limit.
+    var requestTimeout: UInt64 = 0
+    /// As for tunnels that can be resumed. The ping saves most requests from a dead tunnel, so it hides other bugs.
+    var pingsIdleTunnels = false
     private(set) var now: UInt64
     private(set) var nodes: [SimulatedNode] = []
     var agents: [SimulatedAgent] = []
@@ -26,6 +30,7 @@ final class RequestSimulation {
     private(set) var ingressDownUntil: UInt64 = 0
     var lastSession: UInt64 = 0
     private var partitions: [(time: Range<UInt64>, side: Set<Int>)] = []
+    private var agentViolations: [String] = []
     private var events: [UInt64: [() -> Void]] = [:]
     private var changes: [(node: Int, change: ClusterChange)] = []
 
@@ -55,7 +60,7 @@ final class RequestSimulation {
     /// Runs until all requests have ended, and returns the violated assertions.
     func run() -> [String] {
         // Whether a request has failed too early shows only later.
-        let horizon = (requests.map(\.start).max() ?? 0) + Self.queueTimeout
+        let horizon = (requests.map(\.start).max() ?? 0) + queueTimeout
         while (unfinished > 0 || now < horizon) && now < 200_000 {
             now += 1
             if unfinished > 0 { cluster.run(1) }
@@ -68,9 +73,10 @@ final class RequestSimulation {
         events = [:]
 
         let byEndpoint = Dictionary(grouping: agents, by: \.endpoint)
-        return requests.flatMap { request in
+        let found = requests.flatMap { request in
             violations(of: request, agents: byEndpoint[request.endpoint] ?? []).map { "\($0): \(request)" }
         }
+        return agentViolations + found
     }
 
     // MARK: Faults of nodes
@@ -91,8 +97,12 @@ final class RequestSimulation {
         guard node.isUp, !node.isDraining else { return }
         node.isDraining = true
         cluster.hand(index, .drain)
-        for tunnel in node.openTunnels { after(number(1...1500)) { tunnel.close() } }
-        after(2000) { [self] in if node.isUp { cluster.leave(index) } }
+        for tunnel in node.openTunnels { tunnel.askToMove() }
+        after(2000) { [self] in
+            guard node.isUp else { return }
+            for tunnel in node.openTunnels { tunnel.close() }
+            cluster.leave(index)
+        }
         after(2500) { [self] in if node.isUp { crash(index, for: duration) } }
     }
 
@@ -108,14 +118,20 @@ final class RequestSimulation {
     func pause(_ index: Int, for duration: UInt64) {
         partitions.append((now..<now + duration, [index]))
         cluster.freeze(index)
-        for tunnel in nodes[index].openTunnels { tunnel.dropPackets(for: duration, noticedAfter: .max) }
+        for tunnel in nodes[index].openTunnels {
+            tunnel.dropPackets(for: duration, noticedAfter: number(2_000...4_800), isNodePaused: true)
+        }
         after(duration) { [self] in cluster.thaw(index) }
     }
 
-    /// Closes all tunnels. Agents cannot connect meanwhile, and redial at random times.
-    func restartIngress(for duration: UInt64) {
+    /// Closes all tunnels. Agents cannot connect meanwhile.
+    /// - Parameter closingTime: a crashing ingress forwards nothing, and closes its connections one by one.
+    func restartIngress(for duration: UInt64, closingWithin closingTime: UInt64 = 1) {
         ingressDownUntil = now + duration
-        for agent in agents { for tunnel in agent.openTunnels { tunnel.close() } }
+        for tunnel in agents.flatMap(\.openTunnels) {
+            tunnel.dropPackets(for: closingTime, noticedAfter: .max)
+            after(number(1...closingTime)) { tunnel.close() }
+        }
     }
 
     func areConnected(_ one: Int, _ other: Int, during time: Range<UInt64>? = nil) -> Bool {
@@ -125,6 +141,10 @@ final class RequestSimulation {
     }
 
     // MARK: The assertions
+
+    func report(_ violation: String, of agent: SimulatedAgent) {
+        agentViolations.append("\(violation): \(agent.name) of \(agent.endpoint) at \(now)")
+    }
 
     private func violations(of request: SimulatedRequest, agents: [SimulatedAgent]) -> [String] {
         var found: [String] = []
@@ -139,7 +159,7 @@ final class RequestSimulation {
         // The queue timeout does not cover the first and the last dial to each peer, a drain, or the service's time.
         let peerTime = UInt64(request.unansweredDials.count) * 2 * Self.peerDialTimeout
         let drainTime = EndpointDirectory.maxDrainTime.milliseconds
-        let maxTime = Self.queueTimeout + peerTime + drainTime + dialTime + request.stalledFor + 1_000
+        let maxTime = queueTimeout + peerTime + drainTime + dialTime + request.stalledFor + 1_000
         if request.needlessTimeouts > 0, !request.hasLostPeer { found.append("2: waited for a known timeout") }
         if ending.time - request.start > maxTime { found.append("2: too slow") }
         if request.dials > 3 * agents.count + 3 { found.append("2: too many dials") }
@@ -147,20 +167,20 @@ final class RequestSimulation {
 
         // A body that has flowed has one chance, which must not go to an agent that is known to fail.
         let others = request.hasBodyFlowed ? agents.filter { request.metKnownFault && $0.outages.isEmpty } : agents
-        if case .failed = ending.outcome, request.deliveries == 0, !request.mayHaveBeenSeen,
-            hadHealthyAgent(request, until: ending.time, among: others)
+        if case .failed(let error) = ending.outcome, error != .timeout, request.deliveries == 0,
+            !request.mayHaveBeenSeen, hadHealthyAgent(request, until: ending.time, among: others)
         {
             found.append("3: failed beside a healthy agent")
         }
-        if usedStandby(request), !request.crashesService, hadPrimary(request, until: ending.time, among: agents) {
+        if request.usedStandby, !request.crashesService, hadPrimary(request, until: ending.time, among: agents) {
             found.append("4: sent to a standby beside a healthy primary")
         }
+        if ending.outcome == .failed(.timeout), request.deliveries == 0,
+            agents.flatMap(\.tunnels).contains(where: { $0.worked(during: request.start..<ending.time) })
+        {
+            found.append("7: timed out beside a connected agent")
+        }
         return found
-    }
-
-    func usedStandby(_ request: SimulatedRequest) -> Bool {
-        let standbys = agents.filter { $0.isStandby && $0.endpoint == request.endpoint }.flatMap(\.tunnels)
-        return request.trace.contains { step in standbys.contains { step.action == .open($0.id) } }
     }
 
     /// Whether all nodes on the request's way have had time to learn of a primary that worked throughout.
@@ -192,14 +212,14 @@ final class RequestSimulation {
 
         guard !request.metRefusalOfPeer else { return false }
         // A node that reaches none of its seeds knows no peer, and can only wait.
-        if request.endedBeforeJoin, request.duration >= Self.queueTimeout { return false }
+        if request.endedBeforeJoin, request.duration >= queueTimeout { return false }
         let start = request.start
         if wasReachable(start - Self.settlingTime..<end + 1) { return true }
         // The endpoint has worked a moment ago, and is back well within the queue timeout.
         guard !request.hasBodyFlowed else { return false }
         let before = start - min(start, Self.settlingTime + 2000)..<start - 2000
         return !request.metFinalReason && request.entryUpSince <= before.lowerBound && wasReachable(before)
-            && wasReachable(start + 3000..<max(end, start + Self.queueTimeout))
+            && wasReachable(start + 3000..<max(end, start + queueTimeout))
     }
 }
 
@@ -304,7 +324,7 @@ final class SimulatedNode {
 }
 
 extension SimulatedNode: UpstreamCandidates {
-    var queueTimeout: TimeAmount { .milliseconds(RequestSimulation.queueTimeout) }
+    var queueTimeout: TimeAmount { .milliseconds(simulation.queueTimeout) }
     var balancesAcrossCluster: Bool { simulation.balancesAcrossCluster }
     var hasUnfitTunnels: Bool { table.unfitCount > 0 }
 

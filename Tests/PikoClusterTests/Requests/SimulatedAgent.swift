@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
-// The models of an agent, its service and its tunnels.
+// The shells around an agent's `TunnelPlan` and a node's `TunnelCondition`, and the models of a service and a network.
 
+@testable import PikoClient
 @testable import PikoCore
 @testable import PikoDirectory
 
@@ -15,8 +16,6 @@ final class SimulatedAgent {
     var allowsClients = true
     var isStandby = false
     private(set) var isStopping = false
-    /// Whether its process has lost a tunnel.
-    fileprivate var isReturning = false
     /// The nodes that it dials. Behind a load balancer (nil), it has tunnels to any two.
     var homes: [Int]?
     /// Including the closed ones.
@@ -24,6 +23,10 @@ final class SimulatedAgent {
     var outages: [(time: Range<UInt64>, fault: ServiceFault)] = []
     /// nil while it does not run.
     private(set) var process: AgentDigest?
+    private var plan = TunnelPlan(wanted: 1)
+    private var timerNumber = 0
+    private var visited: Set<String> = []
+    private var rotation = 0
     private var tracker = OutageTracker()
     private var isServiceDown = false
     private var probeNumber = 0
@@ -59,43 +62,120 @@ final class SimulatedAgent {
         process = AgentDigest(value: UInt32(truncatingIfNeeded: simulation.random.next()))
         tracker = OutageTracker()
         isStopping = false
-        isReturning = false
+        visited = []
         isServiceDown = false
         failing = nil
         // Other clients have used the service.
         if fault == nil { _ = tracker.recordSuccessfulConnect(at: simulation.deadline) }
-        connect()
+        plan = TunnelPlan(wanted: homes?.count ?? 2)
+        plan.isInUse = true
+        rotation = simulation.index(below: simulation.nodes.count)
+        take(.started)
         return self
     }
 
     func kill() {
         process = nil
+        timerNumber += 1
         for tunnel in openTunnels { tunnel.close() }
     }
 
     /// It serves until it is killed.
     func announceStop() {
         isStopping = true
-        for tunnel in openTunnels { tunnel.transmit { tunnel.publish() } }
+        for tunnel in openTunnels { tunnel.send(.health(.stopping)) }
     }
 
-    func connect() {
-        guard simulation.now >= simulation.ingressDownUntil else {
-            return simulation.after(simulation.number(1...1500)) { self.connect() }
-        }
-        let wanted = homes?.count ?? min(2, simulation.nodes.count)
-        while process != nil, openTunnels.count < wanted {
-            let taken = openTunnels.map(\.home)
-            let free = simulation.nodes.filter {
-                $0.isReady && !taken.contains($0.index) && homes?.contains($0.index) != false
+    // MARK: The counterpart of `UpstreamTunnels`
+
+    fileprivate func take(_ event: TunnelPlan.Event) {
+        guard process != nil else { return }
+        let random = Double(simulation.number(0...1000)) / 1000
+        for directive in plan.handle(event, now: simulation.deadline, random: random) {
+            switch directive {
+            case .dial: dialNode()
+            case .rest: timerNumber += 1
+            case .wait(let delay):
+                timerNumber += 1
+                simulation.after(delay.milliseconds) { [self, number = timerNumber] in
+                    if number == timerNumber { take(.due) }
+                }
+            case .release(let number):
+                simulation.after(TunnelStateMachine.timeToSpread.milliseconds) { [self] in
+                    take(.tunnel(number, .goAwayWasSent))
+                    tunnels[Int(number)].send(.goingAway)
+                }
             }
-            guard !free.isEmpty else { return simulation.after(500) { self.connect() } }
+        }
 
-            let tunnel = SimulatedTunnel(of: self, to: free[simulation.index(below: free.count)])
-            tunnels.append(tunnel)
-            tunnel.receive(isServiceDown ? .began(secondsAgo: .max) : nil, dialHealth: tracker.dialHealth)
+        let serving = openTunnels.filter(isServing).map(\.home)
+        if Set(serving).count < serving.count { simulation.report("5: two tunnels to one node", of: self) }
+    }
+
+    private func isServing(_ tunnel: SimulatedTunnel) -> Bool { plan[tunnel.number]?.isServing == true }
+
+    fileprivate func noticeSilence(of tunnel: SimulatedTunnel, until end: UInt64) {
+        tunnel.mayReturn = isServing(tunnel)
+        take(.tunnel(tunnel.number, .fellSilent))
+        simulation.at(end) { [self] in
+            guard tunnel.isOpen else { return }
+            take(.tunnel(tunnel.number, .nodeResponded))
+            if tunnel.mayReturn, plan.servingCount == 0 { simulation.report("6: gave up its tunnel", of: self) }
         }
     }
+
+    private func dialNode() {
+        for tunnel in openTunnels { tunnel.mayReturn = false }
+        let nodes = simulation.nodes.filter { $0.isReady && homes?.contains($0.index) != false }
+        guard simulation.now >= simulation.ingressDownUntil, !nodes.isEmpty else { return finishDial { .failed } }
+
+        // The load balancer rotates, but it has other clients, too.
+        rotation += simulation.oneIn(4) ? simulation.index(below: nodes.count) : 1
+        let node = nodes[rotation % nodes.count]
+        let connected = plan.connectedNodes
+        let stall = openTunnels.filter { $0.home == node.index }.map(\.stallLeft).max() ?? 0
+        guard stall > 0 else { return arrive(at: node, connected: connected, latency: 1) }
+        guard stall < RequestSimulation.dialTimeout else {
+            return finishDial(after: RequestSimulation.dialTimeout) { .failed }
+        }
+
+        // When the path returns, the dial and the tunnel retransmit at different times.
+        simulation.after(max(stall, 100) - 100 + simulation.number(0...200)) { [self, dialer = process] in
+            if process == dialer { arrive(at: node, connected: connected, latency: simulation.number(1...200)) }
+        }
+    }
+
+    private func arrive(at node: SimulatedNode, connected: [String], latency: UInt64) {
+        guard node.isReady else { return finishDial { .failed } }
+        let answer = AnsweringNode(id: node.id, nodes: simulation.nodes.count(where: \.isUp))
+        let former = openTunnels.last { $0.home == node.index && $0.condition.isSelectable }
+        if former != nil, connected.contains(node.id) {
+            return finishDial(after: latency) { .alreadyConnected(answer) }
+        }
+
+        let condition = TunnelCondition(
+            isStandby: isStandby, health: tracker.dialHealth == .healthy ? .healthy : .unchecked)
+        let tunnel = SimulatedTunnel(
+            of: self, to: node, condition: condition, isReturning: !visited.isSubset(of: connected))
+        tunnels.append(tunnel)
+        former?.wasReplaced()
+
+        finishDial(after: latency) { [self] in
+            guard tunnel.isOpen else { return .failed }
+            for tunnel in openTunnels { tunnel.mayReturn = false }
+            visited.insert(node.id)
+            tunnel.send(.health(tracker.dialHealth))
+            if isStopping { tunnel.send(.health(.stopping)) }
+            if isServiceDown { tunnel.send(.outage(.began(secondsAgo: .max))) }
+            return .connected(tunnel.number, answer)
+        }
+    }
+
+    private func finishDial(after delay: UInt64 = 1, _ result: @escaping () -> TunnelPlan.Event) {
+        simulation.after(delay) { [self, dialer = process] in if process == dialer { take(result()) } }
+    }
+
+    // MARK: The service
 
     private var fault: ServiceFault? { outages.first { $0.time.contains(simulation.now) }?.fault }
 
@@ -118,7 +198,8 @@ final class SimulatedAgent {
             let health = tracker.dialHealth
             let hasChanged = report != nil || health != healthBefore
             for tunnel in hasChanged ? openTunnels : [] {
-                tunnel.transmit { [report] in tunnel.receive(report, dialHealth: health) }
+                if let report { tunnel.send(.outage(report)) }
+                tunnel.send(.health(health))
             }
             if hasChanged || isProbe { scheduleProbe() }
             completion(fault)
@@ -135,49 +216,50 @@ final class SimulatedAgent {
 }
 
 final class SimulatedTunnel {
+    /// After this idle time, the engine pings a resumable tunnel before it opens a stream.
+    private static let watchedTime: UInt64 = 2_800
+
     private unowned let simulation: RequestSimulation
     unowned let agent: SimulatedAgent
     let id: TunnelID
+    let number: UInt32
     let home: Int
     private(set) var isOpen = true
-    /// The node has noticed that packets are lost.
-    private(set) var isSilent = false
+    private(set) var condition: TunnelCondition
+    /// It served until it fell silent, and no dial has begun or succeeded since.
+    fileprivate var mayReturn = false
     private weak var node: SimulatedNode?
     private let latency: UInt64
     private var lifetime: Range<UInt64>
     private var stalls: [Range<UInt64>] = []
-    private var dialHealth = ServiceHealth.healthy
-    private var hasOutage = false
-    private var restartEnd: UInt64 = 0
-    private var holdEnd: UInt64 = 0
+    private var armedAt: Deadline?
+    private var watchedUntil: UInt64
+    private var awaitingPing: [() -> Void] = []
 
-    init(of agent: SimulatedAgent, to node: SimulatedNode) {
+    init(of agent: SimulatedAgent, to node: SimulatedNode, condition: TunnelCondition, isReturning: Bool) {
         simulation = agent.simulation
         self.agent = agent
         self.node = node
+        self.condition = condition
         simulation.lastSession += 1
         id = TunnelID(loop: simulation.index(below: simulation.loops), session: simulation.lastSession)
+        number = UInt32(agent.tunnels.count)
         home = node.index
         latency = simulation.number(1...50)
         lifetime = simulation.now..<UInt64.max
+        watchedUntil = condition.needsFirstPing ? 0 : simulation.now + Self.watchedTime
         node.tunnels[id] = self
         var identity = FleetAgent(
             id: "\(agent.process?.value ?? 0)", label: .init(name: agent.name, tenant: "acme", address: "192.0.2.1"))
         identity.revocableNames = [PrincipalName(agent.name)]
         identity.tokenIDs = ["token-\(agent.name)"]
         node.directory.handle(.tunnelOpened(id, endpoint: agent.endpoint, agent: identity), now: simulation.wallTime)
-        if agent.isReturning { holdIfStandby() }
+        if isReturning { holdIfStandby() }
+        list()
     }
 
-    /// The counterpart of `StandbyHold`.
-    private func holdIfStandby() {
-        guard agent.isStandby, node?.directory.expectsPrimary(of: agent.endpoint, now: simulation.wallTime) == true
-        else { return }
-        holdEnd = simulation.now + RequestSimulation.standbyHold
-        simulation.at(holdEnd) { self.publish() }
-    }
+    // MARK: The network
 
-    var isRestarting: Bool { simulation.now < restartEnd }
     var stallLeft: UInt64 { max(stalls.last?.upperBound ?? 0, simulation.now) - simulation.now }
 
     func worked(during time: Range<UInt64>) -> Bool {
@@ -189,66 +271,107 @@ final class SimulatedTunnel {
         simulation.after(stallLeft + latency) { if self.isOpen { arrival() } }
     }
 
-    func receive(_ outage: ServiceOutageReport?, dialHealth: ServiceHealth) {
-        self.dialHealth = dialHealth
-        if let outage {
-            hasOutage = outage != .ended
-            let wait = outage.remainingQueueTime(timeout: .milliseconds(RequestSimulation.queueTimeout))
-            restartEnd = simulation.now + wait.milliseconds
-            if isRestarting { simulation.at(restartEnd) { self.publish() } }
-        }
-        publish()
+    fileprivate func send(_ notice: TunnelNotice) {
+        transmit { [self] in update(.notice(notice, queueTimeout: .milliseconds(simulation.queueTimeout))) }
     }
 
-    func dropPackets(for duration: UInt64, noticedAfter delay: UInt64) {
-        guard isOpen, stallLeft == 0, !isSilent else { return }
-        stalls.append(simulation.now..<simulation.now + duration)
+    func askToMove() { transmit { [self] in agent.take(.tunnel(number, .toldToGo(nodeLeaves: true))) } }
+
+    /// - Parameter isNodePaused: only the agent notices.
+    func dropPackets(for duration: UInt64, noticedAfter delay: UInt64, isNodePaused: Bool = false) {
+        guard isOpen, stallLeft == 0, !condition.isSilent else { return }
+        let end = simulation.now + duration
+        stalls.append(simulation.now..<end)
         guard delay < duration else { return }
 
+        simulation.after(delay) { [self] in if isOpen { agent.noticeSilence(of: self, until: end) } }
+        guard !isNodePaused else { return }
         simulation.after(delay) { [self] in
-            isSilent = true
-            publish()
+            update(.silenceChanged(isSilent: true))
             for hop in node?.hops ?? [] { hop.tunnelDidFallSilent(self) }
+            pingDidEnd()
         }
-        simulation.after(duration) { [self] in
-            isSilent = false
+        simulation.at(end) { [self] in
             holdIfStandby()
-            publish()
+            update(.silenceChanged(isSilent: false))
         }
     }
+
+    /// Returns false if a stream can open now.
+    func awaitsAnswer(then resume: @escaping () -> Void) -> Bool {
+        guard simulation.pingsIdleTunnels, simulation.now > watchedUntil, !isInUse else {
+            watchedUntil = simulation.now + Self.watchedTime
+            return false
+        }
+        awaitingPing.append(resume)
+        transmit { self.transmit { self.pingDidEnd() } }
+        return true
+    }
+
+    private func pingDidEnd() {
+        watchedUntil = simulation.now + Self.watchedTime
+        for resume in exchange(&awaitingPing, with: []) { resume() }
+    }
+
+    private var isInUse: Bool { node?.hops.contains { $0.uses(self) } == true }
 
     func close() {
         guard isOpen else { return }
         isOpen = false
-        agent.isReturning = true
-        lifetime = lifetime.lowerBound..<simulation.now
+        lifetime = lifetime.clamped(to: 0..<simulation.now)
         for hop in node?.hops ?? [] { hop.tunnelDidClose(self) }
+        pingDidEnd()
+        agent.take(.ended(number))
         // It leaves the table one loop iteration after its streams have ended.
-        simulation.after(1) { self.publish() }
-        simulation.after(simulation.number(50...1000)) { self.agent.connect() }
+        simulation.after(1) { self.leaveTable() }
     }
 
-    fileprivate func publish() {
-        guard let node, node.isUp else { return }
-        if !isOpen { node.tunnels[id] = nil }
-        if isOpen, !isSilent {
-            var condition = TunnelCondition(isStandby: agent.isStandby, health: dialHealth)
-            var events: [TunnelCondition.Event] = []
-            let outage = ServiceOutageReport.began(secondsAgo: isRestarting ? 0 : .max)
-            if hasOutage { events.append(.notice(.outage(outage), queueTimeout: .seconds(10))) }
-            if simulation.now < holdEnd { events.append(.standbyReturned(requestTimeout: .zero)) }
-            if agent.isStopping { events.append(.notice(.health(.stopping), queueTimeout: .zero)) }
-            for event in events { _ = condition.handle(event, now: simulation.deadline) }
-            if node.table.update(id, to: condition) == nil {
-                node.table.add(
-                    id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process, condition: condition)
-            }
-        } else {
-            node.table.remove(id)
+    private func closeWhenIdle() {
+        if isInUse { simulation.after(100) { self.closeWhenIdle() } } else { close() }
+    }
+
+    // MARK: The counterpart of `ServerTunnel`
+
+    fileprivate func wasReplaced() { update(.retired) }
+
+    private func holdIfStandby() {
+        guard condition.isStandby, node?.directory.expectsPrimary(of: agent.endpoint, now: simulation.wallTime) == true
+        else { return }
+        update(.standbyReturned(requestTimeout: .milliseconds(simulation.requestTimeout)))
+    }
+
+    private func update(_ event: TunnelCondition.Event) {
+        guard isOpen, let node else { return }
+        let before = condition
+        let hasChanged = condition.handle(event, now: simulation.deadline)
+        if let deadline = condition.nextDeadline, exchange(&armedAt, with: deadline) != deadline {
+            simulation.at(deadline.uptime.milliseconds) { self.update(.deadlinePassed) }
         }
 
-        let state: TunnelState = !isOpen ? .closed(.broken) : isSilent ? .silent : .serving(.healthy)
-        node.directory.handle(.tunnelChanged(id, endpoint: agent.endpoint, state), now: simulation.wallTime)
-        node.tunnelsDidChange(of: agent.endpoint)
+        guard hasChanged else { return }
+        if condition.isSelectable, !before.isSelectable { list() } else { node.table.update(id, to: condition) }
+        let state: TunnelState = condition.isRetired ? .draining(nil) : .serving(condition.reportedHealth)
+        publish(condition.isSilent ? .silent : state)
+
+        guard condition.isRetired, !before.isRetired else { return }
+        lifetime = lifetime.clamped(to: 0..<simulation.now)
+        closeWhenIdle()
+    }
+
+    private func list() {
+        node?.table.add(
+            id, endpoint: agent.endpoint, service: agent.speaks, digest: agent.process, condition: condition)
+        node?.tunnelsDidChange(of: agent.endpoint)
+    }
+
+    func leaveTable() {
+        guard let node, node.isUp, node.tunnels.removeValue(forKey: id) != nil else { return }
+        node.table.remove(id)
+        publish(.closed(.broken))
+    }
+
+    private func publish(_ state: TunnelState) {
+        node?.directory.handle(.tunnelChanged(id, endpoint: agent.endpoint, state), now: simulation.wallTime)
+        node?.tunnelsDidChange(of: agent.endpoint)
     }
 }

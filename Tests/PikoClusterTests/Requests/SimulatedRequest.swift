@@ -40,6 +40,7 @@ final class SimulatedRequest: CustomStringConvertible {
     /// The pairs of nodes between which a dial has timed out.
     var unansweredDials: Set<[Int]> = []
     var usedForbiddenTunnel = false
+    var usedStandby = false
     /// A connection that carried it has broken or stalled, so no node knows whether a service got it.
     var mayHaveBeenSeen = false
     var hasBodyFlowed = false
@@ -148,6 +149,8 @@ final class SimulatedHop {
             switch directive {
             case .select: select()
             case .cancelSelection, .abortUpstream: dropLeg()
+            case .startClock where simulation.requestTimeout > 0:
+                simulation.after(simulation.requestTimeout) { self.handle(.clockFired(stuck: false)) }
             case .startUpload: if request.kind == .streamed { request.hasBodyFlowed = true }
             case .setAside: (silent, leg) = (leg, nil)
             case .takeBack: (silent, leg) = (nil, silent)
@@ -214,17 +217,19 @@ final class SimulatedHop {
 
     private func open(_ tunnel: SimulatedTunnel?) {
         guard let tunnel, tunnel.isOpen else { return couldNotOpen(.noUpstreams) }
-        var condition = TunnelCondition()
-        _ = condition.handle(.silenceChanged(isSilent: tunnel.isSilent), now: simulation.deadline)
-        let outage: ServiceOutageReport = tunnel.isRestarting ? .began(secondsAgo: 0) : .ended
-        _ = condition.handle(.notice(.outage(outage), queueTimeout: .max), now: simulation.deadline)
-        var admission = StreamAdmission(condition)
+        var admission = StreamAdmission(tunnel.condition)
         admission.allowsClient = tunnel.agent.allowsClients
         if let error = admission.refusal(isResuming: false) {
             if error.source == .client { request.metFinalReason = true }
             return couldNotOpen(error)
         }
+        if tunnel.awaitsAnswer(then: { [self, number = selection] in
+            if number == selection { selectAgain(at: simulation.now) }
+        }) {
+            return
+        }
 
+        if tunnel.agent.isStandby { request.usedStandby = true }
         if tunnel.agent.knownFault != nil { request.metKnownFault = true }
         if tunnel.agent.knownFault == .dropsPackets, request.timeouts > 0 { request.needlessTimeouts += 1 }
         if !tunnel.agent.mayServe(request) || tunnel.agent.endpoint != request.endpoint {
@@ -257,7 +262,7 @@ final class SimulatedHop {
                     if fault == nil, request.crashesService { return receiveCrash(on: leg) }
                     guard let fault else { return receive(.served, on: leg) }
                     if fault == .dropsPackets, leg === self.leg { request.timeouts += 1 }
-                    if !tunnel.isRestarting { request.metFinalReason = true }
+                    if !tunnel.condition.isRestarting { request.metFinalReason = true }
                     let refused = ProxyError(.unreachable, source: .upstream, retry: .always, cause: .refused)
                     receive(.failed(fault == .refuses ? refused : .dialTimeout), on: leg)
                 }
@@ -370,6 +375,8 @@ final class SimulatedHop {
             handle(.upstreamDeclined(error))
         }
     }
+
+    func uses(_ tunnel: SimulatedTunnel) -> Bool { leg?.tunnel === tunnel || silent?.tunnel === tunnel }
 
     func tunnelDidClose(_ tunnel: SimulatedTunnel) {
         for case let leg? in [silent, leg] where leg.tunnel === tunnel {

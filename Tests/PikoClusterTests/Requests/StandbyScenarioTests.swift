@@ -28,7 +28,7 @@ import Testing
             }
 
             #expect(simulation.run() == [])
-            #expect(simulation.requests.filter(simulation.usedStandby).map(\.description) == [])
+            #expect(simulation.requests.filter(\.usedStandby).map(\.description) == [])
         }
     }
 
@@ -57,7 +57,40 @@ import Testing
 
             #expect(simulation.run() == [])
             #expect(simulation.requests.allSatisfy { $0.outcome == .served })
-            #expect(simulation.requests.filter(simulation.usedStandby).map(\.description) == [])
+            #expect(simulation.requests.filter(\.usedStandby).map(\.description) == [])
+        }
+    }
+
+    @Test func aRestartOfTheOnlyNodeSendsNothingToTheStandby() {
+        for seed: UInt64 in 1...6 {
+            let simulation = RequestSimulation(nodes: 1, loops: 16, seed: seed)
+            _ = startBothAgents(in: simulation)
+            simulation.at(8_000) { simulation.crash(0, for: 2_000) }
+            simulation.at(10_001) { simulation.nodes[0].directory.handle(.restarted, now: simulation.wallTime) }
+            addRequests(to: simulation, during: 10_010..<13_000)
+
+            #expect(simulation.run() == [])
+            #expect(simulation.requests.allSatisfy { $0.outcome == .served && !$0.usedStandby })
+        }
+    }
+
+    @Test(arguments: [0, 1_000] as [UInt64]) func theHoldEndsWithTheQueueTimeout(queueTimeout: UInt64) {
+        let simulation = RequestSimulation(nodes: 2)
+        simulation.queueTimeout = queueTimeout
+        let primary = SimulatedAgent(at: [1], in: simulation).start()
+        let standby = SimulatedAgent(at: [1], in: simulation)
+        standby.isStandby = true
+        standby.start()
+        simulation.at(8_000) {
+            simulation.restartIngress(for: 1)
+            primary.kill()
+        }
+        for entry in 0..<2 { SimulatedRequest(.post, via: entry, at: 9_000, in: simulation) }
+
+        #expect(simulation.run() == [])
+        for request in simulation.requests {
+            let isInTime = (queueTimeout..<queueTimeout + 500).contains(request.duration)
+            #expect(request.outcome == .served && isInTime, "\(request)")
         }
     }
 
@@ -72,7 +105,7 @@ import Testing
         addRequests(to: simulation, during: 8_010..<10_000)
 
         #expect(simulation.run() == [])
-        #expect(simulation.requests.allSatisfy { $0.outcome == .served && simulation.usedStandby($0) })
+        #expect(simulation.requests.allSatisfy { $0.outcome == .served && $0.usedStandby })
     }
 
     @Test func aStandbyThatHadTakenOverServesAsSoonAsItReturns() {
@@ -94,7 +127,7 @@ import Testing
         addRequests(to: simulation, during: 9_000..<11_000)
 
         #expect(simulation.run() == [])
-        #expect(simulation.requests.allSatisfy { $0.outcome == .served && simulation.usedStandby($0) })
+        #expect(simulation.requests.allSatisfy { $0.outcome == .served && $0.usedStandby })
     }
 
     /// Node 0 has no tunnel, node 1 has only the primary's, and node 2 has only the standby's.
@@ -123,7 +156,7 @@ import Testing
         #expect(simulation.run() == [])
         for request in simulation.requests {
             #expect(request.outcome == .served && request.duration < 1_000, "\(request)")
-            #expect(simulation.usedStandby(request) == outage.contains(request.start), "\(request)")
+            #expect(request.usedStandby == outage.contains(request.start), "\(request)")
         }
     }
 }
