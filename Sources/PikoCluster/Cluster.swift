@@ -57,7 +57,6 @@ package final class Cluster: Sendable {
     private let departed = Mutex(RecentlyLostStickyAgents())
     private let requirement = Mutex(Requirement())
     private let hasUnfitPeers = Atomic(false)
-    private let hasReturningStandbys = Atomic(false)
     package let localID: String
     package let lookups = PeerLookups()
 
@@ -85,7 +84,6 @@ package final class Cluster: Sendable {
                 }
             }
             view.apply(change)
-            hasReturningStandbys.store(view.returningCount > 0, ordering: .relaxed)
             if !endpoints.isEmpty { onEndpoints(view, endpoints) }
         }
         switch change {
@@ -125,22 +123,14 @@ package final class Cluster: Sendable {
     /// Changes whenever nodes, their addresses or the proofs change, but not when endpoints do.
     package var generation: UInt64 { changes.load(ordering: .sequentiallyConsistent) }
 
-    /// Selects another node that has the endpoint, at random and weighted by its number of listeners; nil if there is
-    /// none. Parameters as in ClusterView.
-    package func select(
-        endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID] = [],
-        excluding tried: [String], using random: inout some RandomNumberGenerator
-    ) -> NodeChoice? {
-        let tried = excluded(tried, for: endpoint)
-        return view.withLock {
-            $0.select(endpoint: endpoint, target: target, preferring: agents, excluding: tried, using: &random)
-        }
+    /// Adds the peers that have the query's endpoint, except for the unfit ones.
+    package func addPeers(for query: UpstreamQuery, except unfit: [String], to candidates: inout UpstreamCandidates) {
+        let unfit = excluded(unfit, for: query.endpoint)
+        view.withLock { $0.addPeers(for: query, except: unfit, to: &candidates) }
     }
 
     /// Selects these peers only if no other has the same rank.
     package func avoid(_ peers: Set<String>) { view.withLock { $0.avoided = peers } }
-
-    package var avoidedPeers: Set<String> { view.withLock { $0.avoided } }
 
     /// Whether an active node, perhaps this one, has the endpoint.
     package func isServed(_ endpoint: String) -> Bool { view.withLock { $0.isServed(endpoint) } }
@@ -160,11 +150,6 @@ package final class Cluster: Sendable {
         view.withLock { $0.remoteMarks(of: endpoint) }
     }
 
-    /// Whether an active peer has a standby of the endpoint that has just returned from an outage.
-    package func hasReturningStandby(at endpoint: String) -> Bool {
-        hasReturningStandbys.load(ordering: .relaxed) && remoteMarks(of: endpoint).contains(.returning)
-    }
-
     /// When the service of one of these agents was last announced; nil if that is long ago.
     package func lastSeen(_ agents: [StickyAgentID], at endpoint: String, now: Deadline) -> Deadline? {
         if view.withLock({ $0.hasService(of: agents, at: endpoint) }) { return now }
@@ -175,19 +160,6 @@ package final class Cluster: Sendable {
     package func hasStaying(_ endpoint: String, excluding tried: [String]) -> Bool {
         let tried = excluded(tried, for: endpoint)
         return view.withLock { $0.hasStaying(endpoint, excluding: tried) }
-    }
-
-    /// The rank of the nodes that `select` chooses from; nil if there is none.
-    package func rank(
-        of endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID], excluding tried: [String]
-    ) -> UpstreamRank? {
-        let tried = excluded(tried, for: endpoint)
-        return view.withLock { $0.rank(of: endpoint, target: target, preferring: agents, excluding: tried) }
-    }
-
-    /// nil if the node has no tunnel of the endpoint, or is not active.
-    package func status(of id: String, at endpoint: String, target: TargetDigest? = nil) -> CandidateStatus? {
-        view.withLock { $0.status(of: id, at: endpoint, target: target) }
     }
 
     /// Number of listeners that an endpoint has on other nodes that requests can be forwarded to.

@@ -23,10 +23,9 @@ struct ReservedEndpointTests {
         cluster.apply(.adminAddress(id: "b", "10.0.0.2:8002"))
         for endpoint in ["acme-app", "shop"] { cluster.apply(.endpoint(id: "b", endpoint: endpoint, listeners: 1)) }
 
-        var random = SystemRandomNumberGenerator()
-        #expect(cluster.select(endpoint: "acme-app", excluding: [], using: &random) == nil)
+        #expect(cluster.select(endpoint: "acme-app") == nil)
         depths.withLock { $0 = [] }
-        let nodes = (0..<10).map { _ in cluster.select(endpoint: "shop", excluding: [], using: &random)?.id }
+        let nodes = (0..<10).map { _ in cluster.select(endpoint: "shop")?.id }
         #expect(Set(nodes) == ["b"])
         #expect(depths.withLock { Set($0).count } == 1)
     }

@@ -91,7 +91,5 @@ import Testing
         #expect(table.marks(of: "acme").contains(mark) && EndpointGossipAttribute(text: mark.text) == mark)
         table.remove(standby)
         #expect(select("db.corp:5432") == primary)
-        table.remove(primary)
-        #expect(table.unfitCount == 0)
     }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The cluster as the router and the admin API see it: the nodes, the endpoints that each one serves, and the selection
-// of the node that a request is forwarded to. A plain value without clock or sockets, updated with the changes that
+// The cluster as the router and the admin API see it: the nodes, the endpoints that each one serves, and the ranks of
+// the nodes that a request can be forwarded to. A plain value without clock or sockets, updated with the changes that
 // Gossip reports. PikoControl guards it with a lock that is held for one lookup or one change at a time.
 
 import PikoCore
@@ -63,10 +63,8 @@ package struct ClusterView: Sendable {
     private var known: [String: ClusterNode] = [:]
     /// The IDs of the nodes that have each endpoint, whatever their status.
     private var holders: [String: [String]] = [:]
-    /// How many nodes have only ill services of an endpoint.
-    private var illCount = 0
-    /// How many `.returning` marks there are.
-    private(set) var returningCount = 0
+    /// The number of `.unhealthy` and `.returning` marks. Without any, most requests need not read marks.
+    private var conditionMarks = 0
     /// The IDs of the nodes that are shutting down.
     private(set) var draining: Set<String> = []
     /// The peers that fail this node's probes. They come last among those of equal rank.
@@ -108,8 +106,7 @@ package struct ClusterView: Sendable {
     }
 
     private mutating func count(_ mark: EndpointGossipAttribute, _ change: Int) {
-        if mark == .unhealthy { illCount += change }
-        if mark == .returning { returningCount += change }
+        if mark == .unhealthy || mark == .returning { conditionMarks += change }
     }
 
     private mutating func set(_ id: String, _ endpoint: String, _ mark: EndpointGossipAttribute, _ isSet: Bool) {
@@ -190,18 +187,19 @@ package struct ClusterView: Sendable {
         } ?? false
     }
 
-    /// The rank of the nodes that `select` chooses from; nil if there is none.
-    func rank(
-        of endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID], excluding tried: [String]
-    ) -> UpstreamRank? {
-        holders[endpoint]?.lazy.filter { !tried.contains($0) && weight($0, endpoint) > 0 }
-            .map { rank($0, endpoint, agents, target: target) }.min()
-    }
+    /// Adds the peers that have the query's endpoint, except for the unfit ones.
+    func addPeers(for query: UpstreamQuery, except unfit: [String], to candidates: inout UpstreamCandidates) {
+        let target = query.filter.target
+        let areEqual = conditionMarks == 0 && draining.isEmpty && query.stickyAgents.isEmpty && target == nil
+        for id in holders[query.endpoint] ?? [] {
+            guard let node = known[id], case let tunnels = weight(node, query.endpoint), tunnels > 0 else { continue }
+            if conditionMarks > 0, has(id, query.endpoint, .returning) { candidates.expectsPrimary = true }
+            guard !unfit.contains(id) else { continue }
 
-    /// nil if `select` would not choose the node.
-    func status(of id: String, at endpoint: String, target: TargetDigest? = nil) -> CandidateStatus? {
-        let tunnels = weight(id, endpoint)
-        return tunnels > 0 ? CandidateStatus(ofPeer: rank(id, endpoint, [], target: target), tunnels: tunnels) : nil
+            let peer = NodeChoice(id: id, proxyAddress: node.proxyAddress)
+            let rank = areEqual ? UpstreamRank(.healthy) : rank(id, query.endpoint, query.stickyAgents, target: target)
+            candidates.add(peer, rank: rank, tunnels: tunnels, isAvoided: avoided.contains(id))
+        }
     }
 
     /// The rank of a node's best tunnel. A draining node may stop before a new request has finished.
@@ -215,35 +213,6 @@ package struct ClusterView: Sendable {
         var best = UpstreamRank(fitness)
         for case .agent(let agent) in marks { best = min(best, UpstreamRank(fitness, agent: agent, preferred: agents)) }
         return best
-    }
-
-    /// Selects another node that has the endpoint, at random among those with the best rank, weighted by its number of
-    /// listeners. Returns nil if there is none. The other parameters are those of `remoteListeners`.
-    /// - Parameter agents: those that the client remembers.
-    func select(
-        endpoint: String, target: TargetDigest? = nil, preferring agents: [StickyAgentID] = [],
-        excluding tried: [String] = [], using random: inout some RandomNumberGenerator
-    ) -> NodeChoice? {
-        guard var ids = holders[endpoint] else { return nil }
-        if illCount > 0 || !draining.isEmpty || !agents.isEmpty || target != nil {
-            let best = rank(of: endpoint, target: target, preferring: agents, excluding: tried)
-            ids.removeAll { rank($0, endpoint, agents, target: target) != best }
-        }
-        if !avoided.isEmpty {
-            let others = ids.filter { !avoided.contains($0) && !tried.contains($0) }
-            if others.contains(where: { known[$0].map { weight($0, endpoint) > 0 } == true }) { ids = others }
-        }
-        var choice: NodeChoice?
-        var total = 0
-        for id in ids where !tried.contains(id) {
-            guard let node = known[id] else { continue }
-            let weight = weight(node, endpoint)
-            total &+= weight
-            // Weighted reservoir sampling: each node replaces the choice with a probability equal to its share so far.
-            guard weight > 0, weight == total || Int.random(in: 0..<total, using: &random) < weight else { continue }
-            choice = NodeChoice(id: id, proxyAddress: node.proxyAddress)
-        }
-        return choice
     }
 
     /// The number of listeners, limited so that sums cannot overflow, because it comes from another node.

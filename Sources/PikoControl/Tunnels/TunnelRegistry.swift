@@ -31,8 +31,6 @@ public final class TunnelRegistry: Sendable {
     }
 
     private let state: Mutex<State>
-    /// UpstreamTable.unfitCount
-    private let unfitCount = Atomic(0)
     private let sites: SiteRegistry
     private let onSockets: @Sendable (Int) -> Void
     private let onChange: @Sendable (String) -> Void
@@ -130,18 +128,9 @@ public final class TunnelRegistry: Sendable {
     /// Does nothing unless the tunnel is listed.
     func update(_ id: TunnelID, to condition: TunnelCondition) { change { $0.table.update(id, to: condition) } }
 
-    func hasReturningStandby(at endpoint: String) -> Bool {
-        hasUnfit && state.withLock { $0.table.hasReturningStandby(at: endpoint) }
-    }
-
-    func status(of id: TunnelID) -> CandidateStatus? { state.withLock { $0.table.status(of: id) } }
-
     func protocolMismatch(of endpoint: String, filter: TunnelFilter) -> ProxyError? {
         state.withLock { $0.table.protocolMismatch(of: endpoint, filter: filter) }
     }
-
-    /// Whether a service of any endpoint is unhealthy, or an agent is a standby or waits to stop.
-    var hasUnfit: Bool { unfitCount.load(ordering: .relaxed) > 0 }
 
     /// Removes the tunnel from selection. Its slot stays taken until `leave`.
     public func retire(_ id: TunnelID) {
@@ -190,7 +179,6 @@ public final class TunnelRegistry: Sendable {
     private func change(_ body: (inout State) -> String?) {
         var changed: String?
         let watcher = state.withLock { state -> (@Sendable () -> Void)? in
-            defer { unfitCount.store(state.table.unfitCount, ordering: .relaxed) }
             guard let endpoint = body(&state) else { return nil }
             changed = endpoint
             sites.updateTable {
@@ -206,24 +194,12 @@ public final class TunnelRegistry: Sendable {
         if let changed { onChange(changed) }
     }
 
-    /// Selects the endpoint's next tunnel (UpstreamTable.select).
-    public func select(
-        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .init(.http),
-        preferring agents: [StickyAgentID] = [], excluding tried: [TunnelID]
-    ) -> TunnelID? {
-        state.withLock {
-            $0.table.select(
-                endpoint: endpoint, preferredLoop: preferredLoop, isBound: isBound, filter: filter, preferring: agents,
-                excluding: tried)
-        }
+    /// See `UpstreamTable.lookUp`.
+    func lookUp(_ query: UpstreamQuery, isFirstAttempt: Bool, into candidates: inout UpstreamCandidates) -> TunnelID? {
+        state.withLock { $0.table.lookUp(query, isFirstAttempt: isFirstAttempt, into: &candidates) }
     }
 
-    /// The rank of the tunnels that `select` chooses from; nil if there is none.
-    func rank(
-        of endpoint: String, filter: TunnelFilter, preferring agents: [StickyAgentID], excluding tried: [TunnelID]
-    ) -> UpstreamRank? {
-        state.withLock { $0.table.rank(of: endpoint, filter: filter, preferring: agents, excluding: tried) }
-    }
+    func countSelection(of id: TunnelID) { state.withLock { $0.table.countSelection(of: id) } }
 
     /// The loop of each tunnel that can be selected for an HTTP request, one entry per tunnel.
     public func loops(of endpoint: String, filter: TunnelFilter = .init(.http)) -> [Int] {

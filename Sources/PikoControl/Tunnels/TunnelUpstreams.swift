@@ -16,10 +16,9 @@ final class TunnelUpstreams: UpstreamProvider {
     private let otherNodes: NodePool
     /// Index of the loop within the process.
     private let loop: Int
-    /// Whether requests are balanced over all tunnels of the cluster, instead of preferring those of this node.
-    private(set) var balancesAcrossCluster = false
+    private var candidates = UpstreamCandidates()
     /// How long a request waits for an agent or a service that restarts.
-    private(set) var queueTimeout: TimeAmount = .zero
+    var queueTimeout: TimeAmount { candidates.queueTimeout }
     /// A fast generator: a system call per selection would cost as much as the selection.
     private var random = SeededRandomGenerator(seed: .random(in: 0 ... .max))
     private var probed = RequestsAwaitingPing()
@@ -37,8 +36,8 @@ final class TunnelUpstreams: UpstreamProvider {
     }
 
     func configure(_ proxy: ProxyConfiguration) {
-        balancesAcrossCluster = proxy.loadBalancing == .cluster
-        queueTimeout = TimeAmount(proxy.queueTimeout)
+        candidates.balancesAcrossCluster = proxy.loadBalancing == .cluster
+        candidates.queueTimeout = TimeAmount(proxy.queueTimeout)
     }
 
     func sampleByteRates() {
@@ -55,7 +54,7 @@ final class TunnelUpstreams: UpstreamProvider {
 
         var isQueued = false
         while true {
-            let action = search.nextAction(for: request.query, among: self, now: now)
+            let action = search.nextAction(for: request.query, from: self, now: now)
             if isQueued {
                 if case .wait(let end) = action { return .later(until: end) }
                 queue.remove(receiver)
@@ -163,59 +162,25 @@ final class TunnelUpstreams: UpstreamProvider {
     func hasOtherNode(for endpoint: String) -> Bool { node.cluster.remoteListeners(endpoint) > 0 }
 }
 
-extension TunnelUpstreams: UpstreamCandidates {
-    var hasUnfitTunnels: Bool { node.registry.hasUnfit }
-
-    func selectTunnel(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> TunnelID? {
-        if let holder = query.holder {
-            guard let id = node.agents.tunnel(ofPublicListenerName: holder), !tunnels.contains(id) else { return nil }
-            return id.loop == loop || !query.isBound ? id : nil
+extension TunnelUpstreams: UpstreamSource {
+    func lookUp(_ query: UpstreamQuery, isFirstAttempt: Bool) -> UpstreamLookup {
+        if let tunnel = node.registry.lookUp(query, isFirstAttempt: isFirstAttempt, into: &candidates) {
+            return .healthyTunnel(tunnel)
         }
-        return node.registry.select(
-            endpoint: query.endpoint, preferredLoop: query.preferredLoop, isBound: query.isBound, filter: query.filter,
-            preferring: query.stickyAgents, excluding: tunnels)
+        node.cluster.addPeers(for: query, except: otherNodes.unfitNodes, to: &candidates)
+        candidates.random = random.next()
+
+        if let holder = query.holder {
+            let tunnel = node.agents.tunnel(ofPublicListenerName: holder)
+            candidates.tunnelOfHolder = tunnel?.loop == loop || !query.isBound ? tunnel : nil
+        } else if !query.stickyAgents.isEmpty {
+            let now = server.loop.now
+            candidates.stickyServiceLastSeen = node.cluster.lastSeen(query.stickyAgents, at: query.endpoint, now: now)
+        }
+        return .candidates(candidates)
     }
 
-    func selectPeer(for query: UpstreamQuery, excluding peers: [String]) -> NodeChoice? {
-        node.cluster.select(
-            endpoint: query.endpoint, target: query.filter.target, preferring: query.stickyAgents,
-            excluding: addingUnfit(to: peers), using: &random)
-    }
-
-    /// Adds the peers whose certificate, or ours, is not trusted.
-    private func addingUnfit(to peers: [String]) -> [String] {
-        let unfit = otherNodes.unfitNodes
-        return unfit.isEmpty ? peers : peers + unfit
-    }
-
-    func rankOfTunnels(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> UpstreamRank? {
-        node.registry.rank(of: query.endpoint, filter: query.filter, preferring: query.stickyAgents, excluding: tunnels)
-    }
-
-    func rankOfPeers(for query: UpstreamQuery, excluding peers: [String]) -> UpstreamRank? {
-        node.cluster.rank(
-            of: query.endpoint, target: query.filter.target, preferring: query.stickyAgents,
-            excluding: addingUnfit(to: peers))
-    }
-
-    func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool {
-        let excluded = addingUnfit(to: peers) + node.cluster.avoidedPeers
-        let others = node.cluster.remoteListeners(query.endpoint, excluding: excluded)
-        guard others > 0 else { return false }
-        let here = node.registry.count(endpoint: query.endpoint, excluding: tunnels)
-        return Int.random(in: 0..<(here + others), using: &random) < others
-    }
-
-    func status(ofTunnel tunnel: TunnelID) -> CandidateStatus? { node.registry.status(of: tunnel) }
-
-    func status(ofPeer peer: String, for query: UpstreamQuery) -> CandidateStatus? {
-        guard !otherNodes.unfitNodes.contains(peer) else { return nil }
-        return node.cluster.status(of: peer, at: query.endpoint, target: query.filter.target)
-    }
-
-    func protocolMismatch(for query: UpstreamQuery) -> ProxyError? {
-        query.holder == nil ? node.registry.protocolMismatch(of: query.endpoint, filter: query.filter) : nil
-    }
+    func countSelection(of tunnel: TunnelID) { node.registry.countSelection(of: tunnel) }
 
     func absenceError(for query: UpstreamQuery, excluding peers: [String]) -> ProxyError {
         if let holder = query.holder, node.agents.tunnel(ofPublicListenerName: holder) == nil { return .unreachable }
@@ -226,21 +191,15 @@ extension TunnelUpstreams: UpstreamCandidates {
 
     func reconnectWindow(for query: UpstreamQuery) -> TimeAmount {
         // Waiting does not help against a TLS error.
-        let isOnUnfitPeer = otherNodes.unfitNodes.contains { node.cluster.status(of: $0, at: query.endpoint) != nil }
+        let isOnUnfitPeer = otherNodes.unfitNodes.contains {
+            node.cluster.node($0).map { $0.status == .active && $0.endpoints[query.endpoint] != nil } ?? false
+        }
         return isOnUnfitPeer ? .zero : node.reconnectWindow(of: query.endpoint, timeout: queueTimeout)
     }
 
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
         let now = WallTime.now
         return node.directory.read { $0.drainTime(of: query.endpoint, since: now - time, now: now) }
-    }
-
-    func hasReturningStandby(for query: UpstreamQuery) -> Bool {
-        node.registry.hasReturningStandby(at: query.endpoint) || node.cluster.hasReturningStandby(at: query.endpoint)
-    }
-
-    func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? {
-        node.cluster.lastSeen(query.stickyAgents, at: query.endpoint, now: server.loop.now)
     }
 }
 

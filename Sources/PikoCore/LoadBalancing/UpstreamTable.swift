@@ -35,18 +35,10 @@ public struct UpstreamTable: Sendable {
         var condition: TunnelCondition
         /// Number of selections so far. A new tunnel starts at the lowest count of its endpoint.
         var served: UInt64
-
-        var isUnfit: Bool { condition.tier != .healthy || !condition.targets.isEmpty }
-
-        func rank(for agents: [StickyAgentID], target: TargetDigest?) -> UpstreamRank {
-            UpstreamRank(condition.tier(for: target), agent: agent, preferred: agents)
-        }
     }
 
     private var endpoints: [String: [Tunnel]] = [:]
     private var owners: [TunnelID: String] = [:]
-    /// The number of tunnels whose services or targets are unhealthy, or whose agents are standbys or wait to stop.
-    public private(set) var unfitCount = 0
 
     /// When a connection has served requests before, a tunnel on its own event loop is preferred as long as it is fewer
     /// than this many selections ahead of the least used tunnel. Moving a connection to another loop costs as much as
@@ -90,25 +82,9 @@ public struct UpstreamTable: Sendable {
             tunnels[index].served = max(tunnels[index].served, others.map(\.served).min() ?? 0)
         }
 
-        if tunnels[index].isUnfit { unfitCount -= 1 }
         tunnels[index].condition = condition
-        if tunnels[index].isUnfit { unfitCount += 1 }
         endpoints[endpoint] = tunnels
         return endpoint
-    }
-
-    public func hasReturningStandby(at endpoint: String) -> Bool {
-        endpoints[endpoint]?.contains(where: \.condition.expectsPrimary) ?? false
-    }
-
-    private subscript(id: TunnelID) -> Tunnel? { owners[id].flatMap { endpoints[$0] }?.first { $0.id == id } }
-
-    /// nil if the tunnel is not in the table.
-    public func status(of id: TunnelID) -> CandidateStatus? {
-        guard let tunnel = self[id] else { return nil }
-        return CandidateStatus(
-            fitness: tunnel.condition.tier, isRestarting: tunnel.condition.isRestarting,
-            dialsTimeOut: tunnel.condition.health == .isSilent, agent: tunnel.digest)
     }
 
     /// The reason if the endpoint has tunnels, but none that the filter admits.
@@ -120,96 +96,117 @@ public struct UpstreamTable: Sendable {
     }
 
     /// Whether the tunnel is in the table, and its agent does not wait to stop.
-    public func isStaying(_ id: TunnelID) -> Bool { self[id]?.condition.isStopping == false }
+    public func isStaying(_ id: TunnelID) -> Bool {
+        owners[id].flatMap { endpoints[$0] }?.contains { $0.id == id && !$0.condition.isStopping } ?? false
+    }
 
     /// Removes a tunnel. Returns its endpoint; nil if it is not in the table.
     @discardableResult
     public mutating func remove(_ id: TunnelID) -> String? {
-        if self[id]?.isUnfit == true { unfitCount -= 1 }
         guard let endpoint = owners.removeValue(forKey: id) else { return nil }
         endpoints[endpoint]?.removeAll { $0.id == id }
         if endpoints[endpoint]?.isEmpty == true { endpoints[endpoint] = nil }
         return endpoint
     }
 
-    /// Selects the least used tunnel that is not in `tried`. Returns nil if there is none.
-    /// - Parameters:
-    ///   - preferredLoop: the event loop that the connection prefers to stay on; nil if it has no preference.
-    ///   - isBound: the connection cannot leave `preferredLoop`, so only tunnels on that loop are considered.
-    ///   - agents: those that the client remembers.
-    public mutating func select(
-        endpoint: String, preferredLoop: Int?, isBound: Bool = false, filter: TunnelFilter = .init(.http),
-        preferring agents: [StickyAgentID] = [], excluding tried: [TunnelID]
-    ) -> TunnelID? {
-        guard let index = endpoints.index(forKey: endpoint) else { return nil }
-        let filter = Self.narrow(filter, endpoints.values[index], excluding: tried)
-        var tried = tried
-        if unfitCount > 0 || !agents.isEmpty {
-            let best = rank(of: endpoint, filter: filter, preferring: agents, excluding: tried)
-            let others = endpoints.values[index].lazy.filter { $0.rank(for: agents, target: filter.target) != best }
-            tried += others.map(\.id)
+    /// Selects a healthy tunnel if the request has no reason to compare. Otherwise returns nil, and begins the list of
+    /// its candidates with all tunnels of the endpoint.
+    public mutating func lookUp(_ query: UpstreamQuery, isFirstAttempt: Bool, into candidates: inout UpstreamCandidates)
+        -> TunnelID?
+    {
+        let list = endpoints.index(forKey: query.endpoint)
+        let isChoosy = !query.stickyAgents.isEmpty || candidates.balancesAcrossCluster && !query.isFromPeer
+        if let list, isFirstAttempt, !isChoosy, query.holder == nil,
+            let id = Self.selectHealthy(among: &endpoints.values[list], for: query)
+        {
+            return id
         }
-        return Self.select(
-            among: &endpoints.values[index], preferredLoop: preferredLoop, isBound, filter, excluding: tried)
+
+        candidates.entries.removeAll(keepingCapacity: true)
+        candidates.expectsPrimary = false
+        candidates.protocolMismatch = nil
+        guard let list else { return nil }
+
+        let narrowed = Self.narrow(query.filter, endpoints.values[list])
+        for tunnel in endpoints.values[list] {
+            let condition = tunnel.condition
+            let tier = condition.tier(for: query.filter.target)
+            let rank = UpstreamRank(tier, agent: tunnel.agent, preferred: query.stickyAgents)
+            let status = CandidateStatus(
+                fitness: condition.tier, isRestarting: condition.isRestarting,
+                dialsTimeOut: condition.health == .isSilent, agent: tunnel.digest)
+            candidates.entries.append(
+                UpstreamCandidates.Entry(
+                    candidate: .tunnel(tunnel.id), rank: query.filter.admits(tunnel.service) ? rank : nil,
+                    status: status, isAvoided: !narrowed.admits(tunnel.service), served: tunnel.served))
+            if condition.expectsPrimary { candidates.expectsPrimary = true }
+        }
+        guard candidates.entries.allSatisfy({ $0.rank == nil }) else { return nil }
+        candidates.protocolMismatch = protocolMismatch(of: query.endpoint, filter: query.filter)
+        return nil
     }
 
-    /// Returns how many tunnels `select` chooses from, on all loops.
+    private static func selectHealthy(among tunnels: inout [Tunnel], for query: UpstreamQuery) -> TunnelID? {
+        let filter = narrow(query.filter, tunnels)
+        let choice = nextInTurn(of: tunnels.count, for: query) { index in
+            let isHealthy = tunnels[index].condition.tier(for: filter.target) == .healthy
+            return isHealthy && filter.admits(tunnels[index].service) ? (tunnels[index].id, tunnels[index].served) : nil
+        }
+        if let choice { tunnels[choice.index].served += 1 }
+        return choice?.id
+    }
+
+    public mutating func countSelection(of id: TunnelID) {
+        guard let endpoint = owners[id], let index = endpoints[endpoint]?.firstIndex(where: { $0.id == id }) else {
+            return
+        }
+        endpoints[endpoint]?[index].served += 1
+    }
+
+    /// Round robin: returns the least used tunnel, or one on the query's loop.
+    /// - Parameter tunnel: returns the tunnel at an index; nil if it must not be selected.
+    @inline(__always)
+    static func nextInTurn(of count: Int, for query: UpstreamQuery, tunnel: (Int) -> (TunnelID, served: UInt64)?)
+        -> (index: Int, id: TunnelID, served: UInt64)?
+    {
+        var least: (index: Int, id: TunnelID, served: UInt64)?
+        var onLoop: (index: Int, id: TunnelID, served: UInt64)?
+        for index in 0..<count {
+            guard let (id, served) = tunnel(index) else { continue }
+            if served < least?.served ?? .max { least = (index, id, served) }
+            if id.loop == query.preferredLoop, served < onLoop?.served ?? .max { onLoop = (index, id, served) }
+        }
+        if let onLoop, let least, onLoop.served < least.served + preferredLoopAdvantage { return onLoop }
+        return query.isBound ? onLoop : least
+    }
+
+    /// Returns how many tunnels can be selected, on all loops.
     public func count(endpoint: String, filter: TunnelFilter? = nil, excluding tried: [TunnelID] = []) -> Int {
         endpoints[endpoint]?.count { !tried.contains($0.id) && filter?.admits($0.service) != false } ?? 0
     }
 
-    /// Returns the loop of each tunnel that `select` chooses from, at most `LoopList.longest` of them.
+    /// Returns the loop of each of the best tunnels, at most `LoopList.longest` of them.
     public func loops(of endpoint: String, filter: TunnelFilter = .init(.http)) -> [Int] {
         guard let tunnels = endpoints[endpoint] else { return [] }
-        let filter = Self.narrow(filter, tunnels, excluding: [])
-        let admitted = tunnels.lazy.filter { filter.admits($0.service) }
-        let best = unfitCount == 0 ? .healthy : admitted.map { $0.condition.tier(for: filter.target) }.min()
+        let filter = Self.narrow(filter, tunnels)
 
         // Each session of a forward gets here, and chained lazy sequences instantiate their types at run time.
         var loops: [Int] = []
-        for tunnel in tunnels where filter.admits(tunnel.service) && tunnel.condition.tier(for: filter.target) == best {
-            loops.append(tunnel.id.loop)
-            if loops.count == LoopList.longest { break }
+        var best = UpstreamHealthTier.unhealthy
+        for index in tunnels.indices where filter.admits(tunnels[index].service) {
+            let tier = tunnels[index].condition.tier(for: filter.target)
+            if tier < best, !loops.isEmpty { loops = [] }
+            best = min(best, tier)
+            if tier == best, loops.count < LoopList.longest { loops.append(tunnels[index].id.loop) }
         }
         return loops
     }
 
-    /// The rank of the tunnels that `select` chooses from; nil if there is none.
-    public func rank(
-        of endpoint: String, filter: TunnelFilter, preferring agents: [StickyAgentID], excluding tried: [TunnelID]
-    ) -> UpstreamRank? {
-        guard let tunnels = endpoints[endpoint] else { return nil }
-        let filter = Self.narrow(filter, tunnels, excluding: tried)
-        return tunnels.lazy.filter { !tried.contains($0.id) && filter.admits($0.service) }
-            .map { $0.rank(for: agents, target: filter.target) }.min()
-    }
-
     /// HTTP requests leave out the TCP services of an endpoint that has others.
-    private static func narrow(_ filter: TunnelFilter, _ tunnels: [Tunnel], excluding tried: [TunnelID]) -> TunnelFilter
-    {
+    private static func narrow(_ filter: TunnelFilter, _ tunnels: [Tunnel]) -> TunnelFilter {
         guard tunnels.count > 1, filter == TunnelFilter(.http) else { return filter }
         let strict = TunnelFilter(httpOnly: .rule)
-        return tunnels.contains { strict.admits($0.service) && !tried.contains($0.id) } ? strict : filter
-    }
-
-    private static func select(
-        among tunnels: inout [Tunnel], preferredLoop: Int?, _ isBound: Bool, _ filter: TunnelFilter,
-        excluding tried: [TunnelID]
-    ) -> TunnelID? {
-        var least: Int?
-        var onPreferredLoop: Int?
-        for index in tunnels.indices
-        where !tried.contains(tunnels[index].id) && filter.admits(tunnels[index].service) {
-            if least.map({ tunnels[index].served < tunnels[$0].served }) ?? true { least = index }
-            guard tunnels[index].id.loop == preferredLoop else { continue }
-            if onPreferredLoop.map({ tunnels[index].served < tunnels[$0].served }) ?? true { onPreferredLoop = index }
-        }
-        guard var choice = isBound ? onPreferredLoop : least else { return nil }
-        if let onPreferredLoop, tunnels[onPreferredLoop].served < tunnels[choice].served + preferredLoopAdvantage {
-            choice = onPreferredLoop
-        }
-        tunnels[choice].served += 1
-        return tunnels[choice].id
+        return tunnels.contains { strict.admits($0.service) } ? strict : filter
     }
 
     /// Returns the endpoint that a tunnel serves, or nil if the tunnel is not in the table.

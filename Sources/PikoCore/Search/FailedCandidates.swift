@@ -5,12 +5,7 @@ enum UpstreamCandidate: Equatable, Sendable {
     case tunnel(TunnelID)
     case peer(String)
 
-    func status(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> CandidateStatus? {
-        switch self {
-        case .tunnel(let id): candidates.status(ofTunnel: id)
-        case .peer(let id): candidates.status(ofPeer: id, for: query)
-        }
-    }
+    var isPeer: Bool { if case .peer = self { true } else { false } }
 }
 
 /// A candidate that has failed is excluded from selection until its status improves. Statuses are compared, so no
@@ -42,15 +37,8 @@ struct FailedCandidates: Sendable {
 
     private(set) var entries: [Entry] = []
 
-    var excludedTunnels: [TunnelID] {
-        entries.compactMap { if case .tunnel(let id) = $0.candidate, $0.excludedUntil != nil { id } else { nil } }
-    }
-
-    var excludedPeers: [String] {
-        entries.compactMap { if case .peer(let id) = $0.candidate, $0.excludedUntil != nil { id } else { nil } }
-    }
-
-    var includesTunnel: Bool { entries.contains { if case .tunnel = $0.candidate { true } else { false } } }
+    var excluded: [UpstreamCandidate] { entries.compactMap { $0.excludedUntil == nil ? nil : $0.candidate } }
+    var includesTunnel: Bool { entries.contains { !$0.candidate.isPeer } }
 
     func includes(_ candidate: UpstreamCandidate) -> Bool { entries.contains { $0.candidate == candidate } }
 
@@ -74,10 +62,10 @@ struct FailedCandidates: Sendable {
 
     /// Reads all statuses again. If `mayRetry`, readmits the candidates that have improved.
     /// - Returns: whether one of them had failed for a final reason.
-    mutating func refresh(for query: UpstreamQuery, among candidates: some UpstreamCandidates, mayRetry: Bool) -> Bool {
+    mutating func refresh(from candidates: UpstreamCandidates, mayRetry: Bool) -> Bool {
         var hasRecovered = false
         for (index, entry) in entries.enumerated() {
-            let status = entry.candidate.status(for: query, among: candidates)
+            let status = candidates.status(of: entry.candidate)
             entries[index].status = status
 
             // A service that passes probes and fails requests would otherwise keep the search alive.

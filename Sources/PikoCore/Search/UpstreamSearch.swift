@@ -212,50 +212,62 @@ extension UpstreamSearch {
 // MARK: The next action
 
 extension UpstreamSearch {
-    public mutating func nextAction(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
-    ) -> Action {
+    public mutating func nextAction(for query: UpstreamQuery, from source: some UpstreamSource, now: Deadline) -> Action
+    {
+        var isFirstAttempt = failed.entries.isEmpty && progress.failedAgents.isEmpty && !progress.hasTimedOut
         switch state {
         case .idle: break
         case .opening(let attempt):
             if case .tunnel(let tunnel) = attempt.candidate { return .open(tunnel) }
         case .sent: assertionFailure("a request has one upstream at a time")
-        case .failed(let attempt, let error): record(attempt, error: error, for: query, among: candidates, now: now)
-        case .waiting(let since): charge(now - since, except: candidates.drainTime(for: query, inLast: now - since))
+        case .failed: isFirstAttempt = false
+        case .waiting(let since): charge(now - since, except: source.drainTime(for: query, inLast: now - since))
+        }
+
+        switch source.lookUp(query, isFirstAttempt: isFirstAttempt) {
+        case .healthyTunnel(let tunnel):
+            state = .opening(Attempt(candidate: .tunnel(tunnel), start: now))
+            return .open(tunnel)
+        case .candidates(let candidates): return decide(for: query, among: candidates, from: source, now: now)
+        }
+    }
+
+    private mutating func decide(
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, from source: some UpstreamSource, now: Deadline
+    ) -> Action {
+        if case .failed(let attempt, let error) = state {
+            record(attempt, error: error, for: query, among: candidates, now: now)
         }
         state = .idle
 
-        if !failed.entries.isEmpty {
-            guard failed.entries.count < Self.maxCandidates else { return .fail(.overloaded) }
-            let mayRetry = timeLeft(for: query, among: candidates) > .zero
-            if failed.refresh(for: query, among: candidates, mayRetry: mayRetry) { progress.forgetFailedAgents() }
-        }
-        if let action = awaitPreferredAgent(for: query, among: candidates, now: now) { return action }
-
         let failures = failed.entries.count
+        if failures > 0 {
+            guard failures < Self.maxCandidates else { return .fail(.overloaded) }
+            let mayRetry = timeLeft(for: query, among: candidates) > .zero
+            if failed.refresh(from: candidates, mayRetry: mayRetry) { progress.forgetFailedAgents() }
+        }
+
         repeat {
-            guard let action = select(for: query, among: candidates, now: now) else { continue }
             // An agent that is known to fail this request is not worth a wait.
-            if failed.entries.count > failures { return action }
-            // Another loop may have removed the preferred agent's tunnel since the first check.
-            return awaitPreferredAgent(for: query, among: candidates, now: now) ?? action
+            let mayWait = failed.entries.count == failures
+            if mayWait, let action = awaitPreferredAgent(for: query, among: candidates, now: now) { return action }
+            if let action = select(for: query, among: candidates, from: source, now: now) { return action }
         } while failed.readmitNextDue(now: now)
-        return waitOrFail(for: query, among: candidates, now: now)
+        return waitOrFail(for: query, among: candidates, from: source, now: now)
     }
 
     /// Returns nil unless the request waits for its sticky agent or for a primary.
     private mutating func awaitPreferredAgent(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
     ) -> Action? {
         if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
-            state = .idle
             return .wait(until: end)
         }
-        guard candidates.hasReturningStandby(for: query) else { return nil }
+        guard candidates.expectsPrimary else { return nil }
         return awaitPrimary(for: query, among: candidates, now: now)
     }
 
-    private func timeLeft(for query: UpstreamQuery, among candidates: some UpstreamCandidates) -> TimeAmount {
+    private func timeLeft(for query: UpstreamQuery, among candidates: UpstreamCandidates) -> TimeAmount {
         // A request waits at its entry node, which can try all others. But that node cannot send a streamed body again.
         let waitsHere = !query.isFromPeer || !query.isBuffered && searchesForSender
         return waitsHere && query.holder == nil ? candidates.queueTimeout - progress.waited : .zero
@@ -275,10 +287,10 @@ extension UpstreamSearch {
     }
 
     private mutating func record(
-        _ attempt: Attempt, error: ProxyError, for query: UpstreamQuery, among candidates: some UpstreamCandidates,
+        _ attempt: Attempt, error: ProxyError, for query: UpstreamQuery, among candidates: UpstreamCandidates,
         now: Deadline
     ) {
-        let status = attempt.candidate.status(for: query, among: candidates)
+        let status = candidates.status(of: attempt.candidate)
         let isOfService = error.source == .upstream && Self.isFinal(error)
 
         var outlook: FailedCandidates.Outlook = Self.isFinal(error) ? .final : .absent
@@ -298,26 +310,29 @@ extension UpstreamSearch {
         failed.record(attempt.candidate, outlook: outlook, status: status, timeLeft: timeLeft, now: now)
     }
 
-    private var excludedTunnels: [TunnelID] { failed.entries.isEmpty ? [] : failed.excludedTunnels }
-
-    private func excludedPeers(for query: UpstreamQuery) -> [String] {
-        let peers = failed.entries.isEmpty ? [] : failed.excludedPeers
-        return avoidsTrail(of: query) ? peers + query.trail.withUnsafeBytes(NodeTrail.nodes) : peers
+    private func excluded(for query: UpstreamQuery) -> [UpstreamCandidate] {
+        let excluded = failed.entries.isEmpty ? [] : failed.excluded
+        guard avoidsTrail(of: query) else { return excluded }
+        return excluded + query.trail.withUnsafeBytes(NodeTrail.nodes).map(UpstreamCandidate.peer)
     }
 
     private func avoidsTrail(of query: UpstreamQuery) -> Bool { !query.trail.isEmpty && waitedHere < Self.trailTimeout }
 
     /// Returns nil if every candidate is excluded.
     private mutating func select(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, from source: some UpstreamSource, now: Deadline
     ) -> Action? {
+        let hasTunnels = candidates.hasTunnels || query.holder != nil
         // The limit of a tenant applies to all of its tunnels on this node.
-        while localError?.cause != .tenantLimit || !failed.hasListed(.final) {
-            let balances = candidates.balancesAcrossCluster
-            if let action = yieldToPeer(for: query, among: candidates, balances: balances, now: now) { return action }
-            guard let tunnel = candidates.selectTunnel(for: query, excluding: excludedTunnels) else { break }
-            // Another loop may have removed the best tunnel since the comparison.
-            if let action = yieldToPeer(for: query, among: candidates, balances: false, now: now) { return action }
+        while hasTunnels, localError?.cause != .tenantLimit || !failed.hasListed(.final) {
+            if prefersPeer(for: query, among: candidates) {
+                if mayForward(query) { break }
+                // The sender's view is out of date. It tries the other node, and may come back.
+                upstreamError = nil
+                return .fail(.noUpstreams)
+            }
+            guard let tunnel = candidates.nextTunnel(for: query, excluding: excluded(for: query)) else { break }
+            if query.holder == nil { source.countSelection(of: tunnel) }
 
             let attempt = Attempt(candidate: .tunnel(tunnel), start: now)
             guard let error = knownFailure(of: tunnel, among: candidates) else {
@@ -327,13 +342,19 @@ extension UpstreamSearch {
             localError = localError ?? error
             record(attempt, error: error, for: query, among: candidates, now: now)
         }
-        return mayForward(query) ? selectPeer(for: query, among: candidates, now: now) : nil
+
+        guard mayForward(query), let peer = candidates.nextPeer(excluding: excluded(for: query)) else { return nil }
+        let candidate = UpstreamCandidate.peer(peer.id)
+        state = .opening(Attempt(candidate: candidate, start: now))
+        progress.isLastResort =
+            !failed.entries.isEmpty
+            && (failed.includes(candidate) || candidates.status(of: candidate)?.fitness ?? .healthy >= .standby)
+        return .forward(peer)
     }
 
     /// What a dial through this tunnel would only repeat; nil if it is worth a try.
-    private func knownFailure(of tunnel: TunnelID, among candidates: some UpstreamCandidates) -> ProxyError? {
-        guard progress.hasTimedOut || !progress.failedAgents.isEmpty, let status = candidates.status(ofTunnel: tunnel)
-        else { return nil }
+    private func knownFailure(of tunnel: TunnelID, among candidates: UpstreamCandidates) -> ProxyError? {
+        guard let status = candidates.status(of: .tunnel(tunnel)) else { return nil }
         if progress.hasTimedOut, status.dialsTimeOut { return .dialTimeout }
         guard status.agent.map(progress.failedAgents.contains) == true else { return nil }
 
@@ -342,40 +363,11 @@ extension UpstreamSearch {
         return Self.isFinal(error) ? error : .refusedByAgent
     }
 
-    private mutating func selectPeer(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
-    ) -> Action? {
-        guard let peer = candidates.selectPeer(for: query, excluding: excludedPeers(for: query)) else { return nil }
-        state = .opening(Attempt(candidate: .peer(peer.id), start: now))
-        progress.isLastResort =
-            !failed.entries.isEmpty
-            && (failed.includes(.peer(peer.id))
-                || candidates.status(ofPeer: peer.id, for: query)?.fitness ?? .healthy >= .standby)
-        return .forward(peer)
-    }
-
-    private mutating func yieldToPeer(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, balances: Bool, now: Deadline
-    ) -> Action? {
-        guard prefersPeer(for: query, among: candidates, balances: balances) else { return nil }
-        guard mayForward(query) else {
-            // The sender's view is out of date. It tries the other node, and may come back.
-            upstreamError = nil
-            return .fail(.noUpstreams)
-        }
-        return selectPeer(for: query, among: candidates, now: now)
-    }
-
     /// Whether a peer should get the request although this node has a tunnel for it.
-    /// - Parameter balances: a peer of equal rank gets its share.
-    private func prefersPeer(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, balances: Bool
-    ) -> Bool {
-        let isChoosy = !query.isFromPeer && (balances || !query.stickyAgents.isEmpty)
-        guard isChoosy || candidates.hasUnfitTunnels, query.holder == nil,
-            let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels),
-            isChoosy || here.fitness != .healthy,
-            let there = candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query))
+    private func prefersPeer(for query: UpstreamQuery, among candidates: UpstreamCandidates) -> Bool {
+        let excluded = excluded(for: query)
+        guard query.holder == nil, let here = candidates.bestTunnel(excluding: excluded)?.rank,
+            let there = candidates.rankOfPeers(excluding: excluded)
         else { return false }
 
         if query.isFromPeer {
@@ -386,22 +378,22 @@ extension UpstreamSearch {
             if here.fitness == .stopping { return query.isBuffered && there.fitness.isStandby && there < here }
             return here.fitness.isStandby && there.fitness < .standby
         }
-        guard there == here, !here.isSticky, balances else { return there < here }
-        return candidates.isTurnOfPeers(for: query, excluding: excludedTunnels, and: excludedPeers(for: query))
+        guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
+        return candidates.isTurnOfPeers(excluding: excluded)
     }
 
     /// A standby has just returned from an outage that the primary may have shared, so a request that only a standby
     /// could take waits for the primary. Returns nil if it goes on, which it does at the end of the queue timeout.
     private mutating func awaitPrimary(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
     ) -> Action? {
         guard query.holder == nil, progress.waited < candidates.queueTimeout, !failed.hasListed(.final) else {
             return nil
         }
 
         while failed.readmitNextDue(now: now) {}
-        let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels)
-        let there = mayForward(query) ? candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query)) : nil
+        let here = candidates.bestTunnel(excluding: excluded(for: query))?.rank
+        let there = mayForward(query) ? candidates.rankOfPeers(excluding: excluded(for: query)) : nil
         guard let best = [here, there].compactMap(\.self).min(), best.fitness.isStandby, !best.isSticky else {
             return nil
         }
@@ -416,16 +408,16 @@ extension UpstreamSearch {
 
     /// Another service would take a sticky client over for good, so the client waits a moment for its own.
     private mutating func stickyWait(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
     ) -> Deadline? {
         let hasReachedAgent = upstreamError.map { Self.isFinal($0) || $0.cause == .restarting } ?? false
         guard query.holder == nil, !hasReachedAgent, now < stickyEnd ?? .distantFuture else { return nil }
 
-        let here = candidates.rankOfTunnels(for: query, excluding: excludedTunnels)
+        let here = candidates.bestTunnel(excluding: excluded(for: query))?.rank
         if here?.isSticky == true { return nil }
-        let there = query.isFromPeer ? nil : candidates.rankOfPeers(for: query, excluding: excludedPeers(for: query))
+        let there = query.isFromPeer ? nil : candidates.rankOfPeers(excluding: excluded(for: query))
         guard here != nil || there != nil, there?.isSticky != true,
-            let seen = candidates.stickyServiceLastSeen(for: query)
+            let seen = candidates.stickyServiceLastSeen
         else { return nil }
 
         let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
@@ -439,23 +431,23 @@ extension UpstreamSearch {
     }
 
     private mutating func waitOrFail(
-        for query: UpstreamQuery, among candidates: some UpstreamCandidates, now: Deadline
+        for query: UpstreamQuery, among candidates: UpstreamCandidates, from source: some UpstreamSource, now: Deadline
     ) -> Action {
-        let mismatch = failed.includesTunnel ? nil : candidates.protocolMismatch(for: query)
+        let mismatch = failed.includesTunnel || query.holder != nil ? nil : candidates.protocolMismatch
         var time = timeLeft(for: query, among: candidates)
 
         // A candidate that is still listed has an agent that the request has not reached.
         if time > .zero, !failed.hasListed(.restarting), !failed.hasListed(.absent) {
             let isFinal = mismatch != nil || failed.hasListed(.final)
-            time = isFinal ? .zero : min(time, candidates.reconnectWindow(for: query))
+            time = isFinal ? .zero : min(time, source.reconnectWindow(for: query))
         }
 
         guard time > .zero else {
             if failed.hasListed(.restarting) { return .fail(.restarting) }
             // Without a cause, the entry node could not tell an agent's refusal from a lost tunnel.
             if query.isFromPeer, upstreamError == .unreachable { upstreamError = .refusedByAgent }
-            return .fail(
-                mismatch ?? localError ?? candidates.absenceError(for: query, excluding: excludedPeers(for: query)))
+            let peers = excluded(for: query).compactMap { if case .peer(let id) = $0 { id } else { nil } }
+            return .fail(mismatch ?? localError ?? source.absenceError(for: query, excluding: peers))
         }
 
         if avoidsTrail(of: query) { time = min(time, Self.trailTimeout - waitedHere) }

@@ -90,8 +90,6 @@ import Testing
         for id in ids { table.update(id, to: .after(.health(.refuses))) }
         #expect(selected() == Set(ids))
         #expect(table.marks(of: "shop").contains(.unhealthy))
-        table.remove(ids[0])
-        #expect(table.unfitCount == 2)
     }
 
     @Test("requests go to nodes with services that are well, and to the one that has the browser's agent")

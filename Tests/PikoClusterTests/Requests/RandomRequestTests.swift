@@ -51,6 +51,25 @@ extension RequestSimulation {
         return simulation
     }
 
+    /// One of the primary's tunnels closes just as requests arrive. The standby has a tunnel to each node.
+    static func withClosingTunnels(seed: UInt64) -> RequestSimulation {
+        let simulation = RequestSimulation(nodes: Int(seed % 2) + 2, loops: Int(seed % 17 % 16) + 1, seed: seed)
+        let homes = Array(simulation.nodes.indices)
+        let primary = SimulatedAgent(at: homes, in: simulation).start()
+        let standby = SimulatedAgent(at: homes, in: simulation)
+        standby.isStandby = true
+        standby.start()
+
+        let time = simulation.number(12_000...13_000)
+        simulation.at(time) { [unowned simulation] in
+            primary.openTunnels.randomElement(using: &simulation.random)?.close()
+        }
+        for entry in homes {
+            for start in time - 1...time + 1 { SimulatedRequest(.get, via: entry, at: start, in: simulation) }
+        }
+        return simulation
+    }
+
     /// The ingress crashes under a primary and a standby. With an even seed, the primary does not return.
     static func withIngressCrash(seed: UInt64) -> RequestSimulation {
         let simulation = RequestSimulation(nodes: Int(seed % 3) + 1, loops: Int(seed % 17 % 16) + 1, seed: seed)
@@ -203,6 +222,10 @@ extension RequestSimulation {
 
     @Test func stallsFailNoRequest() {
         check(RequestSimulation.withStalls) { request, _ in request.outcome == .served }
+    }
+
+    @Test func aClosingTunnelSendsNothingToTheStandby() {
+        check(RequestSimulation.withClosingTunnels) { request, _ in request.outcome == .served }
     }
 
     @Test func aCrashOfTheIngressMovesRequestsOnlyIfThePrimaryIsGone() {

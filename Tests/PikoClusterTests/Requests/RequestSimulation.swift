@@ -232,6 +232,8 @@ final class SimulatedNode {
     var table = UpstreamTable()
     var directory: EndpointDirectory
     var tunnels: [TunnelID: SimulatedTunnel] = [:]
+    /// They may still be in the table.
+    var closedTunnels: [SimulatedTunnel] = []
     var hops: [SimulatedHop] = []
     var isUp = true
     var isDraining = false
@@ -323,42 +325,23 @@ final class SimulatedNode {
     }
 }
 
-extension SimulatedNode: UpstreamCandidates {
-    var queueTimeout: TimeAmount { .milliseconds(simulation.queueTimeout) }
-    var balancesAcrossCluster: Bool { simulation.balancesAcrossCluster }
-    var hasUnfitTunnels: Bool { table.unfitCount > 0 }
+extension SimulatedNode: UpstreamSource {
+    private var queueTimeout: TimeAmount { .milliseconds(simulation.queueTimeout) }
 
-    func selectTunnel(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> TunnelID? {
-        table.select(
-            endpoint: query.endpoint, preferredLoop: query.preferredLoop, isBound: query.isBound, filter: query.filter,
-            excluding: tunnels)
+    func lookUp(_ query: UpstreamQuery, isFirstAttempt: Bool) -> UpstreamLookup {
+        // Other loops go on between two lookups.
+        defer { for tunnel in exchange(&closedTunnels, with: []) { tunnel.leaveTable() } }
+
+        var candidates = UpstreamCandidates()
+        candidates.queueTimeout = queueTimeout
+        candidates.balancesAcrossCluster = simulation.balancesAcrossCluster
+        if let id = table.lookUp(query, isFirstAttempt: isFirstAttempt, into: &candidates) { return .healthyTunnel(id) }
+        view.addPeers(for: query, except: [], to: &candidates)
+        candidates.random = simulation.random.next()
+        return .candidates(candidates)
     }
 
-    func selectPeer(for query: UpstreamQuery, excluding peers: [String]) -> NodeChoice? {
-        view.select(endpoint: query.endpoint, excluding: peers, using: &simulation.random)
-    }
-
-    func rankOfTunnels(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> UpstreamRank? {
-        table.rank(of: query.endpoint, filter: query.filter, preferring: [], excluding: tunnels)
-    }
-
-    func rankOfPeers(for query: UpstreamQuery, excluding peers: [String]) -> UpstreamRank? {
-        view.rank(of: query.endpoint, preferring: [], excluding: peers)
-    }
-
-    func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool {
-        simulation.oneIn(2)
-    }
-
-    func status(ofTunnel tunnel: TunnelID) -> CandidateStatus? { table.status(of: tunnel) }
-
-    func status(ofPeer peer: String, for query: UpstreamQuery) -> CandidateStatus? {
-        view.status(of: peer, at: query.endpoint)
-    }
-
-    func protocolMismatch(for query: UpstreamQuery) -> ProxyError? {
-        table.protocolMismatch(of: query.endpoint, filter: query.filter)
-    }
+    func countSelection(of tunnel: TunnelID) { table.countSelection(of: tunnel) }
 
     func absenceError(for query: UpstreamQuery, excluding peers: [String]) -> ProxyError { .noUpstreams }
 
@@ -370,10 +353,4 @@ extension SimulatedNode: UpstreamCandidates {
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount {
         directory.drainTime(of: query.endpoint, since: simulation.wallTime - time, now: simulation.wallTime)
     }
-
-    func hasReturningStandby(for query: UpstreamQuery) -> Bool {
-        table.hasReturningStandby(at: query.endpoint) || view.remoteMarks(of: query.endpoint).contains(.returning)
-    }
-
-    func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? { nil }
 }

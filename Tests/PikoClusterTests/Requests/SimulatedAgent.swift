@@ -319,6 +319,7 @@ final class SimulatedTunnel {
         guard isOpen else { return }
         isOpen = false
         lifetime = lifetime.clamped(to: 0..<simulation.now)
+        node?.closedTunnels.append(self)
         for hop in node?.hops ?? [] { hop.tunnelDidClose(self) }
         pingDidEnd()
         agent.take(.ended(number))

@@ -178,7 +178,7 @@ final class SimulatedHop {
         isQueued = false
         // A search that does not end stays unfinished, instead of hanging the test.
         guard request.trace.count < 2000 else { return }
-        let action = search.nextAction(for: query, among: node, now: simulation.deadline)
+        let action = search.nextAction(for: query, from: node, now: simulation.deadline)
         request.trace.append((simulation.now, node.index, action))
 
         switch action {
@@ -334,7 +334,7 @@ final class SimulatedHop {
         let trail = query.trail + Array(", \(node.id)".utf8)
         if !query.isBuffered, !trail.withUnsafeBytes({ NodeTrail.ends($0, at: peer.id) }) { next.query.trail = trail }
         sendProgress(to: next)
-        if !query.isBuffered, node.rankOfTunnels(for: query, excluding: []) != nil {
+        if !query.isBuffered, node.table.count(endpoint: query.endpoint, filter: query.filter) > 0 {
             request.passedNodes.insert(node.index)
         }
 

@@ -15,22 +15,22 @@ import Testing
     private func decide(_ query: UpstreamQuery, closingAtLookup lookup: Int) -> UpstreamSearch.Action {
         node.lookupsUntilClose = lookup
         var search = UpstreamSearch()
-        let action = search.nextAction(for: query, among: node, now: now)
+        let action = search.nextAction(for: query, from: node, now: now)
         guard action == .open(ClosingNode.best) else { return action }
 
         _ = node.table.remove(ClosingNode.best)
         search.couldNotOpen(.noUpstreams)
-        return search.nextAction(for: query, among: node, now: now)
+        return search.nextAction(for: query, from: node, now: now)
     }
 
-    @Test(arguments: 0..<10) func aRequestWaitsInsteadOfUsingAReturningStandby(lookup: Int) {
+    @Test(arguments: 0..<2) func aRequestWaitsInsteadOfUsingAReturningStandby(lookup: Int) {
         node.table.add(ClosingNode.best, endpoint: "web")
         node.table.add(ClosingNode.other, endpoint: "web", condition: .returningStandby)
 
         #expect(decide(query, closingAtLookup: lookup) == .wait(until: now + node.queueTimeout))
     }
 
-    @Test(arguments: 0..<10) func aRequestPrefersThePrimaryAtAPeerToTheLocalStandby(lookup: Int) {
+    @Test(arguments: 0..<2) func aRequestPrefersThePrimaryAtAPeerToTheLocalStandby(lookup: Int) {
         node.table.add(ClosingNode.best, endpoint: "web")
         node.table.add(ClosingNode.other, endpoint: "web", condition: .after(isStandby: true))
         let peer = NodeChoice(id: "peer", proxyAddress: "127.0.0.1:8000")
@@ -39,7 +39,7 @@ import Testing
         #expect(decide(query, closingAtLookup: lookup) == .forward(peer))
     }
 
-    @Test(arguments: 0..<10) func aStickyClientWaitsForItsAgent(lookup: Int) throws {
+    @Test(arguments: 0..<2) func aStickyClientWaitsForItsAgent(lookup: Int) throws {
         let agent = try #require(StickyAgentID("aaaaaaaabbbbcccc"))
         node.table.add(ClosingNode.best, endpoint: "web", agent: agent)
         node.table.add(ClosingNode.other, endpoint: "web", agent: StickyAgentID("ddddddddbbbbeeee"))
@@ -48,6 +48,17 @@ import Testing
         query.stickyAgents = [agent]
 
         #expect(decide(query, closingAtLookup: lookup) == .wait(until: now + RecentlyLostStickyAgents.maxWait))
+    }
+
+    @Test func decisionsReadOnceAndReuseTheirList() {
+        let peer = NodeChoice(id: "peer", proxyAddress: "127.0.0.1:8000")
+        node.healthyPeer = peer
+        node.lookupsUntilClose = 1_000
+        for _ in 0..<100 {
+            var search = UpstreamSearch()
+            #expect(search.nextAction(for: query, from: node, now: now) == .forward(peer))
+        }
+        #expect(node.lookupsUntilClose == 900 && node.storages.count == 1)
     }
 
     @Test func aStickyClientDoesNotWaitForAnAgentThatHasFailedIt() throws {
@@ -65,11 +76,11 @@ import Testing
         var search = UpstreamSearch()
         search.receive(progress)
 
-        #expect(search.nextAction(for: query, among: node, now: now) == .open(ClosingNode.other))
+        #expect(search.nextAction(for: query, from: node, now: now) == .open(ClosingNode.other))
     }
 }
 
-private final class ClosingNode: UpstreamCandidates {
+private final class ClosingNode: UpstreamSource {
     static let best = TunnelID(loop: 1, session: 1)
     static let other = TunnelID(loop: 0, session: 2)
 
@@ -79,37 +90,24 @@ private final class ClosingNode: UpstreamCandidates {
     var stickyServiceSeen: Deadline?
 
     let queueTimeout = TimeAmount.seconds(10)
-    let balancesAcrossCluster = false
-    var hasUnfitTunnels: Bool { table.unfitCount > 0 }
+    private var candidates = UpstreamCandidates()
+    /// The address of the list's storage at each lookup.
+    private(set) var storages: Set<UnsafeRawPointer?> = []
 
-    private func willLookUp() {
-        if lookupsUntilClose == 0 { _ = table.remove(Self.best) }
+    func lookUp(_ query: UpstreamQuery, isFirstAttempt: Bool) -> UpstreamLookup {
+        if lookupsUntilClose == 0 { table.remove(Self.best) }
         lookupsUntilClose -= 1
+        if let id = table.lookUp(query, isFirstAttempt: isFirstAttempt, into: &candidates) { return .healthyTunnel(id) }
+
+        if let healthyPeer { candidates.add(healthyPeer, rank: UpstreamRank(.healthy), tunnels: 1, isAvoided: false) }
+        candidates.queueTimeout = queueTimeout
+        candidates.stickyServiceLastSeen = stickyServiceSeen
+        storages.insert(candidates.entries.withUnsafeBytes(\.baseAddress))
+        return .candidates(candidates)
     }
 
-    func selectTunnel(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> TunnelID? {
-        willLookUp()
-        return table.select(endpoint: "web", preferredLoop: nil, preferring: query.stickyAgents, excluding: tunnels)
-    }
-
-    func rankOfTunnels(for query: UpstreamQuery, excluding tunnels: [TunnelID]) -> UpstreamRank? {
-        willLookUp()
-        return table.rank(of: "web", filter: query.filter, preferring: query.stickyAgents, excluding: tunnels)
-    }
-
-    func selectPeer(for query: UpstreamQuery, excluding peers: [String]) -> NodeChoice? { healthyPeer }
-
-    func rankOfPeers(for query: UpstreamQuery, excluding peers: [String]) -> UpstreamRank? {
-        healthyPeer.map { _ in UpstreamRank(.healthy) }
-    }
-
-    func isTurnOfPeers(for query: UpstreamQuery, excluding tunnels: [TunnelID], and peers: [String]) -> Bool { false }
-    func status(ofTunnel tunnel: TunnelID) -> CandidateStatus? { table.status(of: tunnel) }
-    func status(ofPeer peer: String, for query: UpstreamQuery) -> CandidateStatus? { nil }
-    func protocolMismatch(for query: UpstreamQuery) -> ProxyError? { nil }
+    func countSelection(of tunnel: TunnelID) { table.countSelection(of: tunnel) }
     func absenceError(for query: UpstreamQuery, excluding peers: [String]) -> ProxyError { .noUpstreams }
     func reconnectWindow(for query: UpstreamQuery) -> TimeAmount { queueTimeout }
     func drainTime(for query: UpstreamQuery, inLast time: TimeAmount) -> TimeAmount { .zero }
-    func hasReturningStandby(for query: UpstreamQuery) -> Bool { table.hasReturningStandby(at: "web") }
-    func stickyServiceLastSeen(for query: UpstreamQuery) -> Deadline? { stickyServiceSeen }
 }

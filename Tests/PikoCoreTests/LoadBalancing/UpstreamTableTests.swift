@@ -2,6 +2,7 @@
 // Selecting tunnels: in turn, without those already tried, and by loop. No sockets, no clock.
 
 import PikoCore
+import TestSupport
 import Testing
 
 @Suite struct UpstreamTableTests {
