@@ -28,6 +28,15 @@ public struct UpstreamSearch: Sendable {
         let start: Deadline
     }
 
+    /// A candidate that is not available now, but may be by the deadline.
+    private struct Expectation {
+        let deadline: Deadline
+        /// Whether the wait uses up the queue timeout. That of a sticky client has its own limit.
+        var isQueued: Bool = true
+        /// Whether a candidate that has failed may be the one.
+        var allowsRetries: Bool = true
+    }
+
     private enum State: Sendable {
         case idle
         case opening(Attempt)
@@ -250,21 +259,14 @@ extension UpstreamSearch {
         repeat {
             // An agent that is known to fail this request is not worth a wait.
             let mayWait = failed.entries.count == failures
-            if mayWait, let action = awaitPreferredAgent(for: query, among: candidates, now: now) { return action }
+            if mayWait, let expected = expectation(for: query, among: candidates, now: now) {
+                // A moment of packet loss may have failed the dial to the better candidate. Gossip does not show that.
+                if expected.allowsRetries, failed.nextRetry <= now { continue }
+                return wait(for: expected, now: now)
+            }
             if let action = select(for: query, among: candidates, from: source, now: now) { return action }
         } while failed.readmitNextDue(now: now)
         return waitOrFail(for: query, among: candidates, from: source, now: now)
-    }
-
-    /// Returns nil unless the request waits for its sticky agent or for a primary.
-    private mutating func awaitPreferredAgent(
-        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
-    ) -> Action? {
-        if !query.stickyAgents.isEmpty, let end = stickyWait(for: query, among: candidates, now: now) {
-            return .wait(until: end)
-        }
-        guard candidates.expectsPrimary else { return nil }
-        return awaitPrimary(for: query, among: candidates, now: now)
     }
 
     private func timeLeft(for query: UpstreamQuery, among candidates: UpstreamCandidates) -> TimeAmount {
@@ -381,53 +383,56 @@ extension UpstreamSearch {
         guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }
         return candidates.isTurnOfPeers(excluding: excluded)
     }
+}
 
-    /// A standby has just returned from an outage that the primary may have shared, so a request that only a standby
-    /// could take waits for the primary. Returns nil if it goes on, which it does at the end of the queue timeout.
-    private mutating func awaitPrimary(
-        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
-    ) -> Action? {
-        guard query.holder == nil, progress.waited < candidates.queueTimeout, !failed.hasListed(.final) else {
-            return nil
-        }
+// MARK: Waiting
 
-        while failed.readmitNextDue(now: now) {}
-        let here = candidates.bestTunnel(excluding: excluded(for: query))?.rank
-        let there = mayForward(query) ? candidates.rankOfPeers(excluding: excluded(for: query)) : nil
-        guard let best = [here, there].compactMap(\.self).min(), best.fitness.isStandby, !best.isSticky else {
-            return nil
-        }
-
-        var time = timeLeft(for: query, among: candidates)
-        // The entry node waits instead, unless it cannot send the body again.
-        guard time > .zero else { return query.isBuffered ? .fail(.restarting) : nil }
-        if avoidsTrail(of: query) { time = min(time, Self.trailTimeout - waitedHere) }
-        state = .waiting(since: now)
-        return .wait(until: min(now + time, failed.nextRetry))
+extension UpstreamSearch {
+    /// The one way to wait: until a deadline, while a better candidate than the present ones is expected.
+    private mutating func wait(for expected: Expectation, now: Deadline) -> Action {
+        // This node may not wait, so the entry node does.
+        guard expected.deadline > now else { return .fail(.restarting) }
+        if expected.isQueued { state = .waiting(since: now) }
+        return .wait(until: expected.allowsRetries ? min(expected.deadline, failed.nextRetry) : expected.deadline)
     }
 
-    /// Another service would take a sticky client over for good, so the client waits a moment for its own.
-    private mutating func stickyWait(
-        for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline
-    ) -> Deadline? {
-        let hasReachedAgent = upstreamError.map { Self.isFinal($0) || $0.cause == .restarting } ?? false
-        guard query.holder == nil, !hasReachedAgent, now < stickyEnd ?? .distantFuture else { return nil }
+    /// Returns nil if the best candidate is as good as the request can expect, or if there is none.
+    private mutating func expectation(for query: UpstreamQuery, among candidates: UpstreamCandidates, now: Deadline)
+        -> Expectation?
+    {
+        func bestRank(includingPeers: Bool) -> UpstreamRank? {
+            let here = candidates.bestTunnel(excluding: excluded(for: query))?.rank
+            let there = includingPeers ? candidates.rankOfPeers(excluding: excluded(for: query)) : nil
+            return here.map { min($0, there ?? $0) } ?? there
+        }
+        guard query.holder == nil else { return nil }
 
-        let here = candidates.bestTunnel(excluding: excluded(for: query))?.rank
-        if here?.isSticky == true { return nil }
-        let there = query.isFromPeer ? nil : candidates.rankOfPeers(excluding: excluded(for: query))
-        guard here != nil || there != nil, there?.isSticky != true,
-            let seen = candidates.stickyServiceLastSeen
-        else { return nil }
+        // Another service would take a sticky client over for good. A peer passes no request on for its cookie.
+        if !query.stickyAgents.isEmpty, let seen = candidates.stickyServiceLastSeen,
+            upstreamError.map({ Self.isFinal($0) || $0.cause == .restarting }) != true,
+            bestRank(includingPeers: !query.isFromPeer)?.isSticky == false
+        {
+            let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
+            stickyEnd = end
+            if now < end { return Expectation(deadline: end, isQueued: false, allowsRetries: !wasLost) }
+        }
 
-        let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
-        stickyEnd = end
-        guard now < end else { return nil }
-        guard !wasLost else { return end }
+        // A standby has just returned from an outage that the primary may have shared.
+        guard candidates.expectsPrimary, progress.waited < candidates.queueTimeout, !failed.hasListed(.final) else {
+            return nil
+        }
+        while failed.readmitNextDue(now: now) {}
+        guard let best = bestRank(includingPeers: mayForward(query)), best.fitness.isStandby, !best.isSticky else {
+            return nil
+        }
+        let time = timeLeft(for: query, among: candidates)
+        // The entry node cannot send a streamed body again.
+        return time > .zero || query.isBuffered ? Expectation(deadline: now + limit(time, for: query)) : nil
+    }
 
-        // A moment of packet loss may have failed the dial to the agent's node, which gossip does not show.
-        if failed.readmitNextDue(now: now) { return stickyWait(for: query, among: candidates, now: now) }
-        return min(end, failed.nextRetry)
+    /// A wait ends when the nodes that the request has passed become candidates again.
+    private func limit(_ time: TimeAmount, for query: UpstreamQuery) -> TimeAmount {
+        avoidsTrail(of: query) ? min(time, Self.trailTimeout - waitedHere) : time
     }
 
     private mutating func waitOrFail(
@@ -450,9 +455,7 @@ extension UpstreamSearch {
             return .fail(mismatch ?? localError ?? source.absenceError(for: query, excluding: peers))
         }
 
-        if avoidsTrail(of: query) { time = min(time, Self.trailTimeout - waitedHere) }
-        state = .waiting(since: now)
         stickyEnd = .distantPast
-        return .wait(until: min(now + time, failed.nextRetry))
+        return wait(for: Expectation(deadline: now + limit(time, for: query)), now: now)
     }
 }
