@@ -59,7 +59,7 @@ package struct EndpointDirectory: Sendable {
     /// Time for which offline endpoints and agents are listed.
     package static let memory: TimeAmount = .hours(1)
     /// Time within which gossip reaches all nodes.
-    static let gossipDelay: TimeAmount = .seconds(3)
+    static let gossipDelay: TimeAmount = FailoverTiming.maxGossipDelay
     /// The time that a draining agent gives its last work.
     static let maxDrainTime: TimeAmount = .seconds(5)
 

@@ -11,13 +11,12 @@ import PikoCore
 /// closed, its process has probably exited. A node that looks for the agent publishes `misses`, and a node that has its
 /// tunnel, or gets a dial from it, publishes `has`. If none does so within 5 s, the agent counts as exited.
 package struct MissingAgentTracker: Sendable {
-    /// How long a search lasts before the agent counts as exited. With `announceDelay` and the polls, that is 5 s after
-    /// the close: a running agent redials within 2 s, but it may have paused for 3 s.
-    static let exitTimeout: TimeAmount = .milliseconds(3800)
+    /// How long a search lasts before the agent counts as exited.
+    static let exitTimeout: TimeAmount = FailoverTiming.exitTimeout
     /// How long a node remembers that a direct connection was closed.
     private static let closeRetention: TimeAmount = .seconds(30)
     /// A forward usually finds its agent at once through another node, so peers are asked only after this delay.
-    static let announceDelay: TimeAmount = .seconds(1)
+    static let announceDelay: TimeAmount = FailoverTiming.exitSearchDelay
     /// A search ends when no forward has requested the listener for this long. Forwards retry every 6 s.
     static let idleTimeout: TimeAmount = .seconds(15)
     /// The maximum number of searches. Beyond it, a forward waits until its own timeout.

@@ -26,7 +26,7 @@ struct TunnelStateMachineTests {
                 case .dial: timers["dial"] = now + 50
                 case .wait(let delay): timers["plan"] = now + delay
                 case .rest: timers["plan"] = nil
-                case .release: timers["tunnel"] = now + TunnelStateMachine.timeToSpread
+                case .release: timers["tunnel"] = now + FailoverTiming.gossipSpread
                 }
             }
         }

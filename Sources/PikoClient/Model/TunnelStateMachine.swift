@@ -41,9 +41,6 @@ struct TunnelStateMachine: Sendable {
         case released(Departure)
     }
 
-    /// Time until all nodes of a cluster have learned of a new tunnel by gossip.
-    static let timeToSpread: TimeAmount = .seconds(1)
-
     let number: UInt32
     let node: String?
     let since: Deadline

@@ -45,10 +45,7 @@ struct TunnelPlan: Sendable {
     static let hurry: TimeAmount = .seconds(10)
     /// Maximum retry delay while the only node of the cluster is shutting down: no other node can accept the tunnel.
     static let loneCeiling: TimeAmount = .seconds(4)
-    /// Maximum retry delay while no tunnel is serving and TCP connections wait for their forwards. If a direct
-    /// connection has closed and no dial follows, the nodes conclude that the agent has exited (MissingAgentTracker).
-    static let missedCeiling: TimeAmount = .seconds(2)
-    /// For this long without a tunnel, that delay also applies to an agent that is in use.
+    /// For this long without a tunnel, an agent that is in use redials within `FailoverTiming.maxRedialDelay`.
     static let inUseHurry: TimeAmount = .seconds(30)
     /// While another tunnel is serving, the maximum retry delay is at least this long: there is no hurry, and thousands
     /// of agents may have lost a tunnel at the same moment.
@@ -69,7 +66,7 @@ struct TunnelPlan: Sendable {
     /// The backoff is reset only if a tunnel has lived this long.
     static let provenAfter: TimeAmount = .seconds(1)
     /// A new tunnel can replace another one after serving this long, because the other nodes learn of it by gossip.
-    static let settledAfter: TimeAmount = .seconds(1)
+    static let settledAfter: TimeAmount = FailoverTiming.gossipSpread
     /// If a node is shutting down and another tunnel is serving, the node's tunnel is closed after this time even
     /// without a replacement.
     static let replacedWithin: TimeAmount = .seconds(3)
@@ -94,7 +91,10 @@ struct TunnelPlan: Sendable {
     private var armedAt: Deadline?
 
     /// - Parameter wanted: the number of tunnels to different nodes, at least 1.
-    init(wanted: Int) { self.wanted = max(wanted, 1) }
+    init(wanted: Int) {
+        FailoverTiming.assertInequalities()
+        self.wanted = max(wanted, 1)
+    }
 
     /// Returns the directives that follow from an event.
     /// - Parameter random: 0 to 1.
@@ -256,7 +256,9 @@ struct TunnelPlan: Sendable {
         let isUrgent = servingCount == 0
         if case .alreadyConnected = event, !isUrgent { return rotate(random) }
         var most = isUrgent && now < hurriesUntil ? hurryCeiling : Backoff.ceiling
-        if isUrgent, isMissed || isInUse && now - lastServed < Self.inUseHurry { most = min(most, Self.missedCeiling) }
+        if isUrgent, isMissed || isInUse && now - lastServed < Self.inUseHurry {
+            most = min(most, FailoverTiming.maxRedialDelay)
+        }
         return backoff.next(random, atLeast: isUrgent ? Backoff.floor : Self.calmCeiling, atMost: most)
     }
 

@@ -232,7 +232,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             case .release(let number):
                 guard let tunnel = tunnels.first(where: { $0.number == number }) else { break }
                 tunnel.timer = Timer(on: loop) { [unowned self, unowned tunnel] in drain(tunnel) }
-                tunnel.timer?.arm(TunnelStateMachine.timeToSpread)
+                tunnel.timer?.arm(FailoverTiming.gossipSpread)
             }
         }
         return wait

@@ -95,7 +95,7 @@ private final class MemberSession: TunnelSessionHandler {
             carrier = try connection.upgradeToWebSocket(client: false, halfClose: false)
             let local = carrier.localAddress
             var settings = owner.server.node.tunnelSettings
-            settings.pingTimeout = NodeStatus.maxSilence
+            settings.pingTimeout = FailoverTiming.maxPeerSilence
             session = try TunnelSession.start(on: carrier, settings: settings, handler: self)
             session?.setStreamAddresses(peer: nil, local: local)
         } catch {

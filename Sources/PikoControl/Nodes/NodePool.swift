@@ -101,7 +101,7 @@ final class NodePool {
         settings.maxStreams = streamsPerSession
         settings.peerServesLate = true
         settings.pingInterval = .milliseconds(2800)
-        settings.lostTimeout = settings.pingInterval + NodeStatus.maxSilence
+        settings.lostTimeout = settings.pingInterval + FailoverTiming.maxPeerSilence
         sessionSettings = settings
     }
 

@@ -21,7 +21,7 @@ final class NodeSession: TunnelSessionHandler {
     private unowned let openSessions: OpenNodeSessions
     /// Called once, when no more streams can be opened.
     private var onSetback: ((NodeRoutes.Setback, String) -> Void)?
-    /// Called when a ping is overdue. Open streams continue until `NodeStatus.maxSilence`.
+    /// Called when a ping is overdue. Open streams continue until `FailoverTiming.maxPeerSilence`.
     var onSilence: () -> Void = {}
     private let loop: EventLoop
     private var lastUsed: Deadline = .distantPast

@@ -32,7 +32,7 @@ final class SilentPeerReaper {
     func nodeDidChange(_ id: String, status: NodeStatus?, pool: ConnectionPool?) {
         guard let status else { return }
         unreachable.remove(id)
-        suspects[id] = status == .unreachable ? (server.loop.now + NodeStatus.refutationTime, pool) : nil
+        suspects[id] = status == .unreachable ? (server.loop.now + FailoverTiming.refutationTime, pool) : nil
         if timer == nil { schedulePoll() }
     }
 
@@ -65,7 +65,7 @@ final class SilentPeerReaper {
         }
 
         // Only gossip may have failed, so a connection that carries bytes stays.
-        let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= NodeStatus.maxSilence }
+        let silent = links.filter { $0.connection.silence(countsAcks: $0.isSending) >= FailoverTiming.maxPeerSilence }
         for (node, aborted) in Dictionary(grouping: silent, by: \.node) {
             server.proxy.log.peer(.warn, "aborted silent connections of an unreachable node") {
                 $0.add("node_id", node)

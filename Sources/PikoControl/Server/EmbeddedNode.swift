@@ -13,7 +13,7 @@ import Synchronization
 /// A node with one event loop.
 package final class EmbeddedNode: Sendable {
     /// Time between two steps of the search for agents.
-    private static let searchInterval: TimeAmount = .milliseconds(250)
+    private static let searchInterval: TimeAmount = FailoverTiming.exitSearchInterval
     /// Nodes bind one at a time. A process reserves only a few free ports at once (port_reservation.h), so two of many
     /// nodes that start together could otherwise listen on the same port.
     private static let binding = Mutex(())

@@ -16,9 +16,6 @@ public struct TunnelCondition: Sendable {
         case deadlinePassed
     }
 
-    /// An agent that is in use redials within 2 s.
-    static let standbyHold: TimeAmount = .seconds(3)
-
     public let isStandby: Bool
     /// What the agent has last reported about its service.
     public private(set) var health: ServiceHealth
@@ -58,7 +55,7 @@ public struct TunnelCondition: Sendable {
         case .silenceChanged(let isSilent): self.isSilent = isSilent
         case .standbyReturned(let timeout):
             // A request that has waited must leave the standby time to respond.
-            holdEnd = now + (timeout > .zero ? min(Self.standbyHold, timeout / 2) : Self.standbyHold)
+            holdEnd = now + min(FailoverTiming.standbyHold, timeout > .zero ? timeout / 2 : .max)
         case .retired: isRetired = true
         case .deadlinePassed:
             for end in [\Self.restartEnd, \.avoidanceEnd, \.holdEnd] where self[keyPath: end] ?? now <= now {

@@ -69,8 +69,6 @@ public struct StickyAgentID: Hashable, Sendable, CustomStringConvertible {
 
 /// The sticky services that became unavailable a moment ago. Their clients wait, because the agent may be restarting.
 public struct RecentlyLostStickyAgents: Sendable {
-    public static let maxWait: TimeAmount = .seconds(3)
-
     private var departures: [String: [(agent: StickyAgentID, time: Deadline)]] = [:]
     private var nextCleanup: Deadline = .distantPast
 
@@ -78,8 +76,9 @@ public struct RecentlyLostStickyAgents: Sendable {
 
     public mutating func recordDeparture(_ agent: StickyAgentID, of endpoint: String, now: Deadline) {
         if now >= nextCleanup {
-            departures = departures.mapValues { $0.filter { $0.time + Self.maxWait > now } }.filter { !$1.isEmpty }
-            nextCleanup = now + Self.maxWait
+            let wait = FailoverTiming.stickyWait
+            departures = departures.mapValues { $0.filter { $0.time + wait > now } }.filter { !$1.isEmpty }
+            nextCleanup = now + wait
         }
         departures[endpoint, default: []].append((agent, now))
     }

@@ -51,7 +51,7 @@ public struct UpstreamSearch: Sendable {
     private static let maxCandidates: Int = 256
     /// Time for which a streamed request avoids the nodes that it has passed. They had no agent a moment ago, whatever
     /// gossip says, and could not forward it again.
-    private static let trailTimeout: TimeAmount = .seconds(1)
+    private static let trailTimeout: TimeAmount = FailoverTiming.gossipSpread
 
     private var state: State = .idle
     private var failed = FailedCandidates()
@@ -412,7 +412,7 @@ extension UpstreamSearch {
             upstreamError.map({ Self.isFinal($0) || $0.cause == .restarting }) != true,
             bestRank(includingPeers: !query.isFromPeer)?.isSticky == false
         {
-            let end = stickyEnd ?? seen + min(RecentlyLostStickyAgents.maxWait, candidates.queueTimeout)
+            let end = stickyEnd ?? seen + min(FailoverTiming.stickyWait, candidates.queueTimeout)
             stickyEnd = end
             if now < end { return Expectation(deadline: end, isQueued: false, allowsRetries: !wasLost) }
         }

@@ -130,7 +130,7 @@ final class PeerProber {
     /// A dial alone succeeds through an MTU black hole, and at a node whose loops are blocked. Any response counts.
     private func sendPaddedRequest(to id: String, at address: HostPort, on connection: Connection) {
         let url = ConfiguredURL(scheme: tls.proxy == nil ? .http : .https, host: address.host, port: address.port)
-        var request = HTTPClientRequest(url: url, target: "/_piko/ready", timeout: NodeStatus.maxSilence)
+        var request = HTTPClientRequest(url: url, target: "/_piko/ready", timeout: FailoverTiming.maxPeerSilence)
         // The peer probably has the same limit, and would log a longer head.
         let count = min(Self.padding, host.configuration.proxy.http.maxHeaderBytes - 400)
         request.fields = [("x-padding", String(repeating: "0", count: count))]

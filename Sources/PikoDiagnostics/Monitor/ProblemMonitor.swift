@@ -236,7 +236,7 @@ final class ProblemMonitor {
 
         // A peer that has only paused is no problem.
         own.links = check.links.broken.filter {
-            $0.port != "gossip" || now.distance(to: $0.since) >= NodeStatus.refutationTime
+            $0.port != "gossip" || now.distance(to: $0.since) >= FailoverTiming.refutationTime
         }
         node.cluster.avoid(Set(own.links.filter { $0.port == "proxy" }.map(\.node)))
         for (index, link) in own.links.enumerated() where link.port == "gossip" {

@@ -315,7 +315,7 @@ final class SimulatedNode {
         suspectedAt[peer] = status == .unreachable ? simulation.now : nil
         guard let since = suspectedAt[peer] else { return }
         for hop in hops { hop.retryIfSafe(on: peer) }
-        simulation.after(NodeStatus.refutationTime.milliseconds) { [self] in
+        simulation.after(FailoverTiming.refutationTime.milliseconds) { [self] in
             if suspectedAt[peer] == since { for hop in hops { hop.giveUp(on: peer) } }
         }
     }

@@ -101,7 +101,7 @@ final class SimulatedAgent {
                     if number == timerNumber { take(.due) }
                 }
             case .release(let number):
-                simulation.after(TunnelStateMachine.timeToSpread.milliseconds) { [self] in
+                simulation.after(FailoverTiming.gossipSpread.milliseconds) { [self] in
                     take(.tunnel(number, .goAwayWasSent))
                     tunnels[Int(number)].send(.goingAway)
                 }

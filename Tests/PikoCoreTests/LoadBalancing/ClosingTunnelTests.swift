@@ -47,7 +47,7 @@ import Testing
         var query = query
         query.stickyAgents = [agent]
 
-        #expect(decide(query, closingAtLookup: lookup) == .wait(until: now + RecentlyLostStickyAgents.maxWait))
+        #expect(decide(query, closingAtLookup: lookup) == .wait(until: now + FailoverTiming.stickyWait))
     }
 
     @Test func decisionsReadOnceAndReuseTheirList() {
