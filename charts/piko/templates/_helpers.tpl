@@ -256,7 +256,7 @@ and brackets make a list of several keys. */ -}}
 file that has lost a section which protects something. */ -}}
 {{- define "piko.fixedConfig" -}}
 {{- $config := include "piko.config" . | fromYaml }}
-{{- $fixed := omit $config "access" "hosts" "ports" "serve" "notify" "grace_period" "secret_file" }}
+{{- $fixed := omit $config "access" "hosts" "ports" "serve" "notify" "grace_period" "secret_file" "workloads" }}
 {{- $_ := set $fixed "log" (pick (default dict $config.log) "format") }}
 {{- $_ = set $fixed "acme" (omit (default dict $config.acme) "eab" "email" "names_per_week") }}
 {{- $_ = set $fixed "cluster" (merge (dict "gossip" (omit $config.cluster.gossip "keys" "accept_unsealed")) (omit $config.cluster "gossip")) }}
