@@ -237,14 +237,15 @@ def test_other_settings_of_an_agent_are_a_warning_for_its_tenant(piko, database,
         assert pages(server) == []
 
 
-def test_refusals_by_an_agent_without_a_tenant_stay_critical(piko, database):
+def test_refusals_by_an_agent_without_a_tenant_count_against_the_caller(piko, database):
     (server,) = cluster(piko, 1)
     listener = {"endpoint_id": "own", "protocol": "network", "addr": f"127.0.0.1:{free_port()}"}
     Customer(piko, server.node.upstream_url, [listener], connect={"token": token({"sub": "own"}, OLD)}).start()
     eventually(lambda: server.serves("own"))
     for _ in range(20):
         assert attempt(server.node, "own", "network", database.addr).startswith("403")
-    eventually(lambda: pages(server) == ["caller_fails"])
+    (problem,) = eventually(lambda: server.page("/status/problems")["problems"])
+    assert (problem["kind"], problem["subject"]) == ("caller_fails", "backend")
 
 
 def test_one_customers_failures_do_not_hide_those_of_another(piko):
