@@ -53,6 +53,7 @@ def distant_api(piko, site, has_ingress):
         try:
             yield node
         finally:
+            agent.checked = True
             agent.kill()
             ingress.end(signal.SIGTERM)
 
