@@ -51,6 +51,21 @@ def device(serve):
         yield f"127.0.0.1:{listener.getsockname()[1]}", thread.submit(accept)
 
 
+def slow_api(seconds, rate, total):
+    """An HTTP service that reads one body slowly, responds, and returns the body."""
+
+    def serve(sock):
+        head = b""
+        while not head.endswith(b"\r\n\r\n"):
+            head += sock.recv(1)
+        body = read_slowly(sock, seconds, rate, total=total)
+        with contextlib.suppress(OSError):
+            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        return body
+
+    return serve
+
+
 def audit_line(agent):
     return agent.wait_line(lambda line: line["msg"] == "session ended", 60)
 
@@ -148,17 +163,8 @@ def test_the_audit_log_reports_bytes_that_a_service_has_not_read(piko):
 @pytest.mark.slow
 @pytest.mark.parametrize(("rate", "status"), [(20_000, b"200"), (0, b"504")])
 def test_the_response_timeout_begins_when_the_service_stops_reading(piko, rate, status):
-    def serve(sock):
-        head = b""
-        while not head.endswith(b"\r\n\r\n"):
-            head += sock.recv(1)
-        body = read_slowly(sock, 9, rate, total=200_000)
-        with contextlib.suppress(OSError):
-            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        return body
-
     node = piko.server()
-    with device(serve) as (addr, received), Wire(connect(node.proxy, 30)) as client:
+    with device(slow_api(9, rate, total=200_000)) as (addr, received), Wire(connect(node.proxy, 30)) as client:
         piko.agent("http", node, "web", addr, "--timeout", "3s")
         client.send(b"PUT / HTTP/1.1\r\nHost: web.example.com\r\nContent-Length: 200000\r\n\r\n" + JOB[:200_000])
         assert client.read_until(b"\r\n").split()[1] == status
@@ -168,17 +174,8 @@ def test_the_response_timeout_begins_when_the_service_stops_reading(piko, rate, 
 @pytest.mark.slow
 @pytest.mark.parametrize(("rate", "status"), [(10_000, b"200"), (0, b"504")])
 def test_a_node_waits_while_the_service_reads_a_body_that_has_reached_the_agent(piko, rate, status):
-    def serve(sock):
-        head = b""
-        while not head.endswith(b"\r\n\r\n"):
-            head += sock.recv(1)
-        body = read_slowly(sock, 20, rate, total=250_000)
-        with contextlib.suppress(OSError):
-            sock.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        return body
-
     node = piko.server("--proxy.timeout", "8s")
-    with device(serve) as (addr, received), Wire(connect(node.proxy, 40)) as client:
+    with device(slow_api(20, rate, total=250_000)) as (addr, received), Wire(connect(node.proxy, 40)) as client:
         piko.agent("http", node, "web", addr)
         client.send(b"PUT / HTTP/1.1\r\nHost: web.example.com\r\nContent-Length: 250000\r\n\r\n" + JOB[:250_000])
         assert client.read_until(b"\r\n").split()[1] == status

@@ -103,7 +103,7 @@ void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes);
 /// the stream does not run on TCP. Loop thread only.
 void cuv_tcp_set_probe_idle(cuv_stream *stream, uint32_t seconds);
 /// Fails an open stream with CUV_E_TIMEOUT when the peer's system has not responded for 30 s. A peer that only does not
-/// read stays connected, also if the stream is half-closed and then closed. No effect if the stream does not run on
+/// read stays connected, even if the stream is half-closed and then closed. No effect if the stream does not run on
 /// TCP. Loop thread only.
 /// With `keeps_probe_idle`, a stream that sends nothing fails no sooner than 12 s after its first keep-alive probe.
 void cuv_tcp_watch_peer(cuv_stream *stream, bool keeps_probe_idle);
