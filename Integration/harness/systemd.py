@@ -11,7 +11,7 @@ import subprocess
 from .needs import require
 from .piko import binary
 
-# Like systemd, it passes no variable on, and `restart` stops the running process first.
+# Like systemd, it passes no variable on, and `restart` stops the running process first. `enable` takes $RELOAD_SECONDS.
 SYSTEMCTL = """#!/bin/sh
 for unit; do :; done
 pid=$(cat "$MACHINE/$unit.pid" 2>/dev/null)
@@ -20,6 +20,7 @@ stop() { runs && kill "$pid"; while runs; do sleep 0.05; done; rm -f "$MACHINE/$
 case "$1 $2" in
 show*) if runs; then echo "$pid"; else echo 0; fi ;;
 disable* | stop*) stop ;;
+"enable $unit") sleep "${RELOAD_SECONDS:-0}" ;;
 restart* | "enable --now")
     stop
     name=$(echo "${unit#piko-}" | tr @ -)

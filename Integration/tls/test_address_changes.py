@@ -2,7 +2,9 @@
 # A server with `address` outlives its first address, key and tokens; and the mistakes of its first start.
 # packaging/test_packages.py lives through a year with real systemd.
 
+import concurrent.futures
 import contextlib
+import http.client
 import itertools
 import json
 import re
@@ -10,6 +12,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import time
 
 import pytest
 import yaml
@@ -22,7 +25,7 @@ from harness.terminal import ForegroundJob
 from harness.tokens import bearer, derived, soon, token
 from harness.usage import eventually
 from peer.service import Service, reply
-from support.address import Server, agent, claims, failed, impostor, succeeded
+from support.address import Server, agent, claims, failed, forward, impostor, succeeded
 
 pytestmark = [pytest.mark.plain("init makes the certificate"), pytest.mark.tokenless("init makes the secret")]
 
@@ -300,14 +303,13 @@ def test_install_pins_a_new_key_beside_a_saved_ca_bundle(piko, service, machine,
     """The bundle trusts both keys. 0.7.0 saved a pin beside it at each renewal. A token in /etc is not copied."""
     server, leaked, new = Server(piko, "one"), authority.identity(), authority.identity()
 
-    def install(held, *flags):
-        # As the manual says. A running agent would read the new token before it has the pin.
-        machine.stop()
+    def install(held, *flags, **variables):
         if is_in_place:
+            machine.stop()
             machine.files.mkdir(exist_ok=True)
             shutil.copy(held, machine.files / "db.token")
             held = "/etc/piko/db.token"
-        return machine.piko("agent", "install", "tcp", "db", service.addr, "--connect.token-file", held, *flags)
+        return machine.piko("agent", "install", "tcp", "db", service.addr, "--connect.token-file", held, *flags, **variables)
 
     def token_for(identity):
         shutil.copy(identity.cert, server.folder / "tls.crt")
@@ -322,13 +324,67 @@ def test_install_pins_a_new_key_beside_a_saved_ca_bundle(piko, service, machine,
     server.node.stop()
     second = token_for(new)
     with impostor(server.port, leaked.cert, leaked.key) as received:
-        install(second)
+        install(second, RELOAD_SECONDS="3")  # long enough for a dial of the previous agent
         eventually(lambda: received)
     assert not any(second.read_bytes().strip() in data for data in received)
 
     server.start()
     done = install(second)
     assert done.returncode == 0 and "kept connect.tls.root_cas" in done.stdout, done.stderr
+
+
+@pytest.mark.linux("needs systemd")
+@pytest.mark.namespaces
+def test_a_forward_that_install_moves_sends_no_new_token_to_the_old_server(piko, machine):
+    port, tokens = free_port(), [token(sub=name) for name in ("old", "new")]
+
+    def install(server, held, **variables):
+        (piko.directory / "token").write_text(held)
+        flags = "--connect.url", f"http://{server.addr}", "--connect.token-file", "token"
+        return machine.piko("forward", "install", f"127.0.0.1:{port}", "db", *flags, **variables)
+
+    def record(conn, head):
+        received.append(head.raw)
+        conn.reply(503)
+
+    received = []
+    with Service(record) as old, Service(reply(503)) as new, concurrent.futures.ThreadPoolExecutor() as pool:
+        assert install(old, tokens[0]).returncode == 0
+        eventually(lambda: received)
+        moved = pool.submit(install, new, tokens[1], RELOAD_SECONDS="1")
+        while not moved.done():
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1) as client:
+                client.recv(1)
+            time.sleep(0.05)
+    assert moved.result().returncode == 0
+    assert all(tokens[0].encode() in head for head in received)
+
+
+@pytest.mark.linux("needs systemd")
+@pytest.mark.namespaces
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_an_install_that_fails_leaves_the_agent_running(piko, server, service, machine, is_busy):
+    """A busy agent must not even stop, because its session may carry the command."""
+
+    def install(*flags):
+        held = server.token("agent", "db")
+        return machine.piko("agent", "install", "tcp", "db", service.addr, "--connect.token-file", held, *flags)
+
+    assert install().returncode == 0
+    host, port = forward(piko, "--connect.token-file", server.token("client", "db")).addr.split(":")
+    client = http.client.HTTPConnection(host, port, timeout=10)
+
+    def get():
+        client.request("GET", "/")
+        return client.getresponse().read()
+
+    assert not is_busy or get() == b"hello"
+    (machine.root / "bin/cp").symlink_to(shutil.which("false"))
+    done = install(PIN, f"{server.pin};{Server(piko, 'new').pin}")
+    assert "cp failed" in done.stderr and ("systemctl stop" in done.stdout) != is_busy
+    eventually(lambda: "connected to server" in (machine.root / "journal").read_text())
+    assert get() == b"hello"
+    client.close()
 
 
 @pytest.mark.linux("needs systemd")

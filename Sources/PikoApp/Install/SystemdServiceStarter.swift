@@ -39,18 +39,25 @@ struct SystemdServiceStarter {
         try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.state == ProcessStatus.ready
     }
 
-    /// The endpoints for which the unit's agent has a tunnel, from the lines of `piko agent status`; nil if it runs
-    /// but does not respond.
-    func connectedEndpoints() throws -> [String]? {
+    /// The words of each listener's line in `piko agent status`; nil if the unit's agent runs but does not respond.
+    private func listenerLines() throws -> [[Substring]]? {
         let agent = mainProcessID
         guard agent != 0 else { return [] }
         let reply = try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first
         guard let reply, reply.page != nil else { return nil }
-        return reply.details.compactMap { line in
-            let words = line.split(separator: " ")
-            guard words.count > 4, words[2] == "→", words[4].hasPrefix("connected") else { return nil }
-            return String(words[0])
-        }
+        return reply.details.map { $0.split(separator: " ") }.filter { $0.count > 4 && $0[2] == "→" }
+    }
+
+    /// The endpoints for which the unit's agent has a tunnel; nil if it runs but does not respond.
+    func connectedEndpoints() throws -> [String]? {
+        try listenerLines()?.filter { $0[4].hasPrefix("connected") }.map { String($0[0]) }
+    }
+
+    /// Whether the unit's agent has no open connection. A UDP listener has no count, so it must be disconnected.
+    func isAgentIdle() throws -> Bool {
+        try listenerLines()?.allSatisfy { words in
+            words[1] == "(udp)" ? words[4] == "not" : words.suffix(3) == ["0", "open", "connections"]
+        } ?? false
     }
 
     /// A variable of the unit that affects its dials, as from a drop-in; nil if it has none.
