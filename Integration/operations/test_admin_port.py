@@ -56,7 +56,8 @@ def answer(client):
 
 
 def test_health_is_answered_while_clients_hold_all_file_descriptors(piko, service):
-    node = piko.server(descriptor_limit=200)
+    # On a busy machine, 300 TLS handshakes outlast the default timeout of the first clients.
+    node = piko.server("--proxy.http.read-header-timeout", "2m", descriptor_limit=200)
     piko.agent("http", node, "web", service.addr)
     held = []
     for _ in range(300):
