@@ -539,6 +539,17 @@ def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machin
     eventually(agent, 60)
 
 
+@long
+def test_a_move_through_the_tunnel_replaces_the_token_after_the_previous_agent_has_exited(machine):
+    ssh, copy = "ssh -o StrictHostKeyChecking=no -p 2222 127.0.0.1", "/etc/piko/agent-box.files/connect.token_file"
+    machine.sh(REMOTE.replace("--grace-period 2s", "") + "piko token agent box --name new > new.token")
+    eventually(lambda: machine.sh(f"{ssh} echo up 2>/dev/null || true") == "up\n", 60, "ssh")
+
+    move = "piko agent install tcp box 22 --connect.token-file new.token --connect.url http://127.0.0.1:8001"
+    assert "the previous agent finishes" in machine.sh(f"{ssh} '{move} && cmp agent.token {copy}'")
+    eventually(lambda: machine.sh(f"{ssh} cmp -s new.token {copy} 2>/dev/null && echo new || true") == "new\n", 60, "the move")
+
+
 DROP_IN = """
 sh dist/install.sh
 echo 'grace_period: ${GRACE}' > /etc/piko/server.yaml

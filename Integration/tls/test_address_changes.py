@@ -4,7 +4,6 @@
 
 import concurrent.futures
 import contextlib
-import http.client
 import itertools
 import json
 import re
@@ -25,7 +24,7 @@ from harness.terminal import ForegroundJob
 from harness.tokens import bearer, derived, soon, token
 from harness.usage import eventually
 from peer.service import Service, reply
-from support.address import Server, agent, claims, failed, forward, impostor, succeeded
+from support.address import Server, agent, claims, failed, impostor, succeeded
 
 pytestmark = [pytest.mark.plain("init makes the certificate"), pytest.mark.tokenless("init makes the secret")]
 
@@ -351,40 +350,38 @@ def test_a_forward_that_install_moves_sends_no_new_token_to_the_old_server(piko,
     with Service(record) as old, Service(reply(503)) as new, concurrent.futures.ThreadPoolExecutor() as pool:
         assert install(old, tokens[0]).returncode == 0
         eventually(lambda: received)
-        moved = pool.submit(install, new, tokens[1], RELOAD_SECONDS="1")
-        while not moved.done():
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1) as client:
-                client.recv(1)
-            time.sleep(0.05)
-    assert moved.result().returncode == 0
+        # A later move replaces a process that reads an interim file.
+        for server, held in ((new, tokens[1]), (old, tokens[0]), (new, tokens[1])):
+            moved = pool.submit(install, server, held, RELOAD_SECONDS="0.5")
+            while not moved.done():
+                with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1) as client:
+                    client.recv(1)
+                time.sleep(0.05)
+            assert moved.result().returncode == 0
     assert all(tokens[0].encode() in head for head in received)
 
 
 @pytest.mark.linux("needs systemd")
 @pytest.mark.namespaces
-@pytest.mark.parametrize("is_busy", [False, True])
-def test_an_install_that_fails_leaves_the_agent_running(piko, server, service, machine, is_busy):
-    """A busy agent must not even stop, because its session may carry the command."""
+def test_after_a_move_the_installed_token_file_is_where_scripts_expect_it(piko, server, service, machine):
+    other, copy = Server(piko, "other").start(), machine.files / "agent-db.files/connect.token_file"
 
-    def install(*flags):
-        held = server.token("agent", "db")
-        return machine.piko("agent", "install", "tcp", "db", service.addr, "--connect.token-file", held, *flags)
+    def install(to):
+        flags = "--connect.token-file", to.token("agent", "db"), "--connect.url", to.url
+        return machine.piko("agent", "install", "tcp", "db", service.addr, *flags)
 
-    assert install().returncode == 0
-    host, port = forward(piko, "--connect.token-file", server.token("client", "db")).addr.split(":")
-    client = http.client.HTTPConnection(host, port, timeout=10)
+    for to in (server, other, server):
+        assert install(to).returncode == 0
+    assert "interim" not in (machine.files / "agent-db.yaml").read_text() and len(list(copy.parent.iterdir())) == 2
 
-    def get():
-        client.request("GET", "/")
-        return client.getresponse().read()
-
-    assert not is_busy or get() == b"hello"
+    # A move that fails half way leaves the token of the running agent.
+    before = copy.read_text()
     (machine.root / "bin/cp").symlink_to(shutil.which("false"))
-    done = install(PIN, f"{server.pin};{Server(piko, 'new').pin}")
-    assert "cp failed" in done.stderr and ("systemctl stop" in done.stdout) != is_busy
-    eventually(lambda: "connected to server" in (machine.root / "journal").read_text())
-    assert get() == b"hello"
-    client.close()
+    assert "cp failed" in install(other).stderr and copy.read_text() == before
+
+    server.token("agent", "db", "--name", "rotated").replace(copy)
+    server.node.stop()
+    server.start().node.wait_line(lambda line: line["msg"] == "upstream connected" and line.get("name") == "rotated")
 
 
 @pytest.mark.linux("needs systemd")

@@ -89,51 +89,43 @@ struct InstalledService {
             sources += copy == device.tokenFile ? device.filesToCopy(forTokenFile: path) : [(from: path, to: copy)]
             return setting.with([copy])
         }
+
+        // A device finds its identity by the name of its token file.
+        var interim: InterimTokenFile?
+        if !writesFiles, device.identityFiles.isEmpty, sources.contains(where: { $0.to == device.tokenFile }) {
+            interim = InterimTokenFile(for: device, from: stored, to: try? YAMLNode.read(configuration))
+        }
+
+        if !sources.isEmpty { try run(["install", "-d", "-g", "piko", "-m", writesFiles ? "770" : "750", copies]) }
+        for (from, to) in sources {
+            try run(["install", "-g", "piko", "-m", "640", from, interim?.applied(to: to) ?? to])
+        }
         let text =
             switch origin {
             case .flags: Self.mark + configuration
             case .file: Self.copyMark + configuration
             case .inPlace: configuration
             }
-        try withServiceStopped(if: !sources.isEmpty && mustStop(before: text)) {
-            if !sources.isEmpty { try run(["install", "-d", "-g", "piko", "-m", writesFiles ? "770" : "750", copies]) }
-            for (from, to) in sources { try run(["install", "-g", "piko", "-m", "640", from, to]) }
-            if previous != nil, text != previous { try run(["cp", "-p", file, backup]) }
-            // The user's own file may not be readable for the service yet.
-            if text != previous || origin == .inPlace { try write(text) }
-            try run(["systemctl", "enable", unit])
-        }
+        if previous != nil, text != previous { try run(["cp", "-p", file, backup]) }
+        // The user's own file may not be readable for the service yet.
+        if text != previous || origin == .inPlace { try write(interim?.applied(to: text) ?? text) }
+        try run(["systemctl", "enable", unit])
+
         let start = SystemdServiceStarter(unit)
-        if let endpoint {
+        let outcome: Result<Void, any Error> = Result {
+            guard let endpoint else { return try start.restart() }
             try start.restartAgent(serving: endpoint, listeners: Set(listeners.map { $0["endpoint_id"]?.text }).count)
-        } else {
-            try start.restart()
         }
+
+        // A service that gets no tunnel has its new settings too.
+        if let interim, start.isPreviousRunning {
+            interim.moveToUsualName(afterRestartOf: self)
+        } else if let interim {
+            try interim.moveToUsualName()
+            try write(text)
+        }
+        try outcome.get()
         print("\(unit) runs now and after each boot. Its log: journalctl -u \(unit) -f")
-    }
-
-    /// Whether the service must stop before its token file is replaced. It reads that file at each dial, but its URL
-    /// and pin only at the start, so it would send the new token to the old server or to a leaked key. An agent with
-    /// open connections keeps running, because one of them may carry this command.
-    private func mustStop(before text: String) throws -> Bool {
-        guard let old = stored, let new = try? YAMLNode.read(text) else { return false }
-        let isMoved: Bool = ["connect.url", "connect.tls.pin"].contains {
-            old.value(at: $0)?.text != new.value(at: $0)?.text
-        }
-        return try isMoved && (role != "agent" || SystemdServiceStarter(unit).isAgentIdle())
-    }
-
-    /// The caller restarts the service, unless `body` throws.
-    private func withServiceStopped(if isNeeded: Bool, _ body: () throws -> Void) throws {
-        guard isNeeded else { return try body() }
-
-        try run(["systemctl", "stop", unit])
-        do {
-            try body()
-        } catch {
-            try run(["systemctl", "restart", "--no-block", unit])
-            throw error
-        }
     }
 
     private func checkReplaceable(_ previous: String, from origin: Origin) throws {

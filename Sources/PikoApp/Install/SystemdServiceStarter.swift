@@ -11,6 +11,8 @@ struct SystemdServiceStarter {
     private let unit: String
     /// The time just before the restart, in the format of `journalctl --since`.
     private let since: String
+    /// The main process before the restart.
+    private var previous: Int = 0
 
     /// How long to wait for the agent's tunnel. It exceeds the 10 seconds after which an agent logs that its server
     /// does not respond.
@@ -22,7 +24,11 @@ struct SystemdServiceStarter {
         let now = WallTime.now.unixMicroseconds
         self.unit = unit
         since = "@\(now / 1_000_000).\(String(1_000_000 + now % 1_000_000).dropFirst())"
+        previous = mainProcessID
     }
+
+    /// Whether the previous process still finishes its open connections.
+    var isPreviousRunning: Bool { previous != 0 && mainProcessID == previous }
 
     private var log: StartupLogSummary {
         let words = ["journalctl", "-q", "--no-pager", "-o", "cat", "-n", "200", "-u", unit, "--since", since]
@@ -39,25 +45,18 @@ struct SystemdServiceStarter {
         try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first?.state == ProcessStatus.ready
     }
 
-    /// The words of each listener's line in `piko agent status`; nil if the unit's agent runs but does not respond.
-    private func listenerLines() throws -> [[Substring]]? {
+    /// The endpoints for which the unit's agent has a tunnel, from the lines of `piko agent status`; nil if it runs
+    /// but does not respond.
+    func connectedEndpoints() throws -> [String]? {
         let agent = mainProcessID
         guard agent != 0 else { return [] }
         let reply = try StatusClient(of: .agent, known: [agent]).fetchReplies(onlyKnown: true).first
         guard let reply, reply.page != nil else { return nil }
-        return reply.details.map { $0.split(separator: " ") }.filter { $0.count > 4 && $0[2] == "→" }
-    }
-
-    /// The endpoints for which the unit's agent has a tunnel; nil if it runs but does not respond.
-    func connectedEndpoints() throws -> [String]? {
-        try listenerLines()?.filter { $0[4].hasPrefix("connected") }.map { String($0[0]) }
-    }
-
-    /// Whether the unit's agent has no open connection. A UDP listener has no count, so it must be disconnected.
-    func isAgentIdle() throws -> Bool {
-        try listenerLines()?.allSatisfy { words in
-            words[1] == "(udp)" ? words[4] == "not" : words.suffix(3) == ["0", "open", "connections"]
-        } ?? false
+        return reply.details.compactMap { line in
+            let words = line.split(separator: " ")
+            guard words.count > 4, words[2] == "→", words[4].hasPrefix("connected") else { return nil }
+            return String(words[0])
+        }
     }
 
     /// A variable of the unit that affects its dials, as from a drop-in; nil if it has none.
@@ -85,7 +84,6 @@ struct SystemdServiceStarter {
 
     /// Restarts an agent, waits for its tunnels, and prints their endpoints, beginning with `endpoint`.
     func restartAgent(serving endpoint: String, listeners count: Int) throws {
-        let previous = mainProcessID
         // Use `--no-block`, because systemctl would otherwise wait for 90 seconds if a device cannot get its token.
         try SystemCommand.run(["systemctl", "restart", "--no-block", unit])
 
@@ -105,7 +103,7 @@ struct SystemdServiceStarter {
             }
 
             guard waited >= (log.error == nil ? Self.timeout : Self.retryTime), connectedPolls == 0 else { continue }
-            if current == previous, current != 0 {
+            if isPreviousRunning {
                 return print("the previous agent finishes its open connections; then the new one starts")
             }
             throw CommandExit.failure(
