@@ -546,7 +546,7 @@ def test_a_move_through_the_tunnel_replaces_the_token_after_the_previous_agent_h
     eventually(lambda: machine.sh(f"{ssh} echo up 2>/dev/null || true") == "up\n", 60, "ssh")
 
     move = "piko agent install tcp box 22 --connect.token-file new.token --connect.url http://127.0.0.1:8001"
-    assert "the previous agent finishes" in machine.sh(f"{ssh} '{move} && cmp agent.token {copy}'")
+    assert "the previous agent finishes" in machine.sh(f"{ssh} '{move} && {move} && cmp agent.token {copy}'")
     eventually(lambda: machine.sh(f"{ssh} cmp -s new.token {copy} 2>/dev/null && echo new || true") == "new\n", 60, "the move")
 
 

@@ -372,7 +372,8 @@ def test_after_a_move_the_installed_token_file_is_where_scripts_expect_it(piko, 
 
     for to in (server, other, server):
         assert install(to).returncode == 0
-    assert "interim" not in (machine.files / "agent-db.yaml").read_text() and len(list(copy.parent.iterdir())) == 2
+    assert "interim" not in (machine.files / "agent-db.yaml").read_text()
+    assert [file for file in copy.parent.iterdir() if not file.is_symlink()] == [copy]
 
     # A move that fails half way leaves the token of the running agent.
     before = copy.read_text()

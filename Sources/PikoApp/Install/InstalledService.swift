@@ -93,7 +93,7 @@ struct InstalledService {
         // A device finds its identity by the name of its token file.
         var interim: InterimTokenFile?
         if !writesFiles, device.identityFiles.isEmpty, sources.contains(where: { $0.to == device.tokenFile }) {
-            interim = InterimTokenFile(for: device, from: stored, to: try? YAMLNode.read(configuration))
+            interim = InterimTokenFile(for: self, files: device, new: try? YAMLNode.read(configuration))
         }
 
         if !sources.isEmpty { try run(["install", "-d", "-g", "piko", "-m", writesFiles ? "770" : "750", copies]) }
@@ -112,18 +112,14 @@ struct InstalledService {
         try run(["systemctl", "enable", unit])
 
         let start = SystemdServiceStarter(unit)
+        interim?.scheduleMove(after: start.previous)
         let outcome: Result<Void, any Error> = Result {
             guard let endpoint else { return try start.restart() }
             try start.restartAgent(serving: endpoint, listeners: Set(listeners.map { $0["endpoint_id"]?.text }).count)
         }
 
         // A service that gets no tunnel has its new settings too.
-        if let interim, start.isPreviousRunning {
-            interim.moveToUsualName(afterRestartOf: self)
-        } else if let interim {
-            try interim.moveToUsualName()
-            try write(text)
-        }
+        if let interim, !start.isPreviousRunning, interim.move() { try write(text) }
         try outcome.get()
         print("\(unit) runs now and after each boot. Its log: journalctl -u \(unit) -f")
     }

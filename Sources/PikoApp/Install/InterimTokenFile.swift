@@ -5,49 +5,52 @@ import PikoCore
 import PikoEngine
 
 /// A process reads its token file at each dial, but its URL and pin only at the start. So the previous process would
-/// send the new token to the old server, or to a leaked key. Stopping it first is no option, because its tunnel may
-/// carry the shell that runs `install`. The new process therefore starts with a token file of another name. When the
-/// previous one has exited, the token moves to the usual name, which scripts may overwrite. If `install` dies in
-/// between, the service keeps working with the interim file.
+/// send the new token to the old server, or to a leaked key. It cannot be stopped first, because its tunnel may carry
+/// the shell that runs `install`. The new process therefore starts with a token file of another name. When the previous
+/// one has exited, the token moves to the usual name, which scripts may overwrite, and a symlink takes its place.
 struct InterimTokenFile {
-    private let folder: String
-    private let usual: String
-    private let name: String = "\(prefix)\(WallTime.now.unixMicroseconds)"
+    private let files: InstalledDeviceIdentityFiles
+    private let configurationFile: String
+    private let path: String
 
-    private static let prefix: String = "interim-token-"
+    /// Waits for process $1, and then moves the token from $2 to $3, unless the configuration $4 no longer names $2.
+    /// It ignores SIGTERM, so that it finishes before a reboot. The lock on folder $5 serializes two runs.
+    private static let script: String = """
+        trap '' TERM
+        while [ "$1" != 0 ] && kill -0 "$1" 2>/dev/null; do sleep 1; done
+        [ -d "$5" ] && exec 9<"$5" || exit 0
+        flock 9 || exit
+        if grep -qF "$2" "$4" && [ ! -L "$2" ]; then install -g piko -m 640 "$2" "$3" || exit; fi
+        ln -sf "$3" "$2"
+        """
 
-    /// Returns nil if the URL and the pin stay.
-    init?(for files: InstalledDeviceIdentityFiles, from old: YAMLNode?, to new: YAMLNode?) {
-        let paths: [String] = ["connect.url", "connect.tls.pin"]
-        guard let old, paths.contains(where: { old.value(at: $0)?.text != new?.value(at: $0)?.text }) else {
+    /// Returns nil if the URL and the pin stay, and no earlier change can be pending.
+    init?(for service: InstalledService, files: InstalledDeviceIdentityFiles, new: YAMLNode?) {
+        let prefix: String = "\(files.folder)/interim-token-"
+        let isMoved: Bool = ["connect.url", "connect.tls.pin"].contains {
+            service.storedText(at: $0) != new?.value(at: $0)?.text ?? ""
+        }
+        guard service.exists, isMoved || service.storedText(at: "connect.token_file").hasPrefix(prefix) else {
             return nil
         }
 
-        folder = files.folder
-        usual = files.tokenFile
+        self.files = files
+        configurationFile = service.file
+        path = "\(prefix)\(WallTime.now.unixMicroseconds)"
     }
-
-    private var path: String { "\(folder)/\(name)" }
 
     /// Returns a path or a configuration with the interim file instead of the usual one.
-    func applied(to text: String) -> String { text.replacing(usual, with: path) }
+    func applied(to text: String) -> String { text.replacing(files.tokenFile, with: path) }
 
-    /// Leaves a symlink for the new process, and removes those of earlier processes.
-    func moveToUsualName() throws {
-        try SystemCommand.run(["install", "-g", "piko", "-m", "640", path, usual])
-        try SystemCommand.run(["ln", "-sf", usual, path])
-
-        for other in try FileSystem.listNames(in: folder) where other.hasPrefix(Self.prefix) && other != name {
-            try SystemCommand.run(["rm", "--", "\(folder)/\(other)"])
-        }
+    /// Leaves the move to systemd, because `install` may end before `process`. If that fails, the interim file works.
+    func scheduleMove(after process: Int) {
+        _ = SystemCommand.runCapturingOutput(["systemd-run", "--quiet", "--no-block"] + command(after: process))
     }
 
-    /// Leaves the move to systemd, because the shell may end with the previous process. A later `install` cancels it.
-    func moveToUsualName(afterRestartOf service: InstalledService) {
-        let script: String = #"if grep -qF "$1" "$3"; then install -g piko -m 640 "$1" "$2" && ln -sf "$2" "$1"; fi"#
-        let job: [String] = ["systemd-run", "--quiet", "--no-block", "--property", "After=\(service.unit).service"]
-        if SystemCommand.runCapturingOutput(job + ["sh", "-c", script, "sh", path, usual, service.file]) == nil {
-            print("systemd-run failed, so the token file stays \(path)")
-        }
+    /// Returns whether the token has its usual name.
+    func move() -> Bool { SystemCommand.runCapturingOutput(command(after: 0)) != nil }
+
+    private func command(after process: Int) -> [String] {
+        ["sh", "-c", Self.script, "sh", "\(process)", path, files.tokenFile, configurationFile, files.folder]
     }
 }

@@ -11,8 +11,8 @@ struct SystemdServiceStarter {
     private let unit: String
     /// The time just before the restart, in the format of `journalctl --since`.
     private let since: String
-    /// The main process before the restart.
-    private var previous: Int = 0
+    /// The main process before the restart; 0 if there was none.
+    private(set) var previous: Int = 0
 
     /// How long to wait for the agent's tunnel. It exceeds the 10 seconds after which an agent logs that its server
     /// does not respond.
