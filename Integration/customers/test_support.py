@@ -318,6 +318,7 @@ def test_refusals_by_an_agent_without_a_tenant_count_against_the_caller(piko, da
     assert (problem["kind"], problem["subject"]) == ("caller_fails", "backend")
 
 
+@pytest.mark.alone  # the forward must fail over 100 sessions a second to reach its log limit
 def test_one_customers_failures_do_not_hide_those_of_another(piko):
     (server,) = cluster(piko, 1)
     closed = f"127.0.0.1:{free_port()}"
