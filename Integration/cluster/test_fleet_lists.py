@@ -16,6 +16,7 @@ from harness.builds import (
     release_0_5_0,
     release_0_6_0,
     release_0_7_0,
+    release_0_8_0,
 )
 from harness.piko import binary
 from harness.scale import (
@@ -200,7 +201,7 @@ def test_offline_agents_are_not_gossiped_again_and_outlive_all_nodes(tmp_path):
 @pytest.mark.long
 @pytest.mark.builds
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("release", [release_0_3_0, release_0_4_0, release_0_5_0, release_0_6_0, release_0_7_0])
+@pytest.mark.parametrize("release", [release_0_3_0, release_0_4_0, release_0_5_0, release_0_6_0, release_0_7_0, release_0_8_0])
 def test_an_upgrade_and_its_rollback_lose_no_request_and_keep_lists_and_events_right(tmp_path, release):
     def replay(events):
         agents, states = set(), {}

@@ -10,6 +10,7 @@ from harness.builds import (
     release_0_5_0,
     release_0_6_0,
     release_0_7_0,
+    release_0_8_0,
 )
 from harness.piko import binary
 from harness.scale import ADMIN, GOSSIP, PROXY, ScaleCluster, request, run, wait_for
@@ -34,6 +35,7 @@ PEERS = [
     pytest.param(release_0_5_0, marks=BUILDS),
     pytest.param(release_0_6_0, marks=BUILDS),
     pytest.param(release_0_7_0, marks=BUILDS),
+    pytest.param(release_0_8_0, marks=BUILDS),
 ]
 
 

@@ -17,6 +17,7 @@ from harness.builds import (
     RELEASE_0_5_0,
     RELEASE_0_6_0,
     RELEASE_0_7_0,
+    RELEASE_0_8_0,
 )
 from harness.fleet import OPERATOR, Server
 from harness.guide import blocks
@@ -122,7 +123,7 @@ def closed(schema: dict) -> dict:
     return schema
 
 
-@pytest.mark.parametrize("release", [None, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0])
+@pytest.mark.parametrize("release", [None, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0])
 def test_the_specification_has_each_field_of_real_responses(piko, service, release):
     """Clients that were generated from a release's specification may reject any other field."""
     api = json.loads(specification_of(release), object_hook=closed)
@@ -214,7 +215,7 @@ func main() {
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("release", [None, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0])
+@pytest.mark.parametrize("release", [None, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0])
 def test_a_generated_go_client_uses_the_api_and_reads_large_counters(piko, tmp_path, release):
     """Clients since 0.4.0 have the generator's defaults, with which they reject unknown fields."""
     require("java", "go")

@@ -17,6 +17,7 @@ RELEASE_0_4_0 = "9ec24a4e"
 RELEASE_0_5_0 = "78a0b5f6"
 RELEASE_0_6_0 = "2fa2d165"
 RELEASE_0_7_0 = "31f96115"
+RELEASE_0_8_0 = "0dea2f36"
 
 
 def export(commit: str, name: str) -> Path:
@@ -57,6 +58,12 @@ def without_diagnostics() -> str:
     folder = export("HEAD", "without-diagnostics")
     remove_diagnostics(folder)
     return build(folder)
+
+
+@functools.cache
+def release_0_8_0() -> str:
+    """PIKO_0_8_0 names a program that is built already."""
+    return os.environ.get("PIKO_0_8_0") or build(export(RELEASE_0_8_0, "0.8.0"))
 
 
 @functools.cache

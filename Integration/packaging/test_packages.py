@@ -21,7 +21,7 @@ import threading
 
 import pytest
 
-from harness.builds import EARLIER, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0
+from harness.builds import EARLIER, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0
 from harness.guide import steps
 from harness.needs import require
 from harness.piko import ROOT, Piko, binary
@@ -459,7 +459,7 @@ def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
 @long
 @pytest.mark.parametrize("old, commit", [
     ("0.3.0", RELEASE_0_3_0), ("0.4.0", RELEASE_0_4_0), ("0.5.0", RELEASE_0_5_0), ("0.6.0", RELEASE_0_6_0),
-    ("0.7.0", RELEASE_0_7_0)])
+    ("0.7.0", RELEASE_0_7_0), ("0.8.0", RELEASE_0_8_0)])
 def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path, old, commit):
     source = checkout_with_packages(commit)
     shutil.copy(next(source.glob(".build/dist/*.deb")), machine.root / "root/old.deb")

@@ -34,7 +34,7 @@ STORED = pathlib.Path(__file__).parents[1] / "stored"
 # When the files were written, in seconds since 1970. Some of them end ten minutes later.
 RELEASES = {
     "896c463": 1797910200, "4317ac3a": 1798278760, "69a3162c": 1798353852, "e0f1efda": 1798596385, "9ec24a4e": 1798767426,
-    "78a0b5f6": 1798841337, "2fa2d165": 1798927374, "31f96115": 1799074714,
+    "78a0b5f6": 1798841337, "2fa2d165": 1798927374, "31f96115": 1799074714, "0dea2f36": 1799168291,
 }
 
 
@@ -198,7 +198,8 @@ def test_a_kept_token_still_outlives_its_secret(piko, stored):
 def test_the_key_of_an_address_still_matches_the_pins_of_its_tokens_and_logins(piko, service, stored):
     folder, port = stored[0] / "pinned", free_port()
     for name in ("server", "login"):
-        (folder / name).write_text((folder / name).read_text().replace("/etc/piko", str(folder)).replace(":12443", f":{port}"))
+        text = re.sub("/(etc|var/lib)/piko", str(folder), (folder / name).read_text())
+        (folder / name).write_text(text.replace(":12443", f":{port}"))
     (folder / "piko").mkdir()
     (folder / "login").rename(folder / "piko/login").chmod(0o600)
     env = {**stored[1], "XDG_CONFIG_HOME": str(folder)}
@@ -212,3 +213,10 @@ def test_the_key_of_an_address_still_matches_the_pins_of_its_tokens_and_logins(p
     local = free_port()
     piko.until(piko.start(PikoProcess, "forward", ["forward", local, "db"], env=env), lambda: has_listener(local))
     assert fetch(f"127.0.0.1:{local}", "db").body == b"hello"
+
+
+@pytest.mark.parametrize("stored", list(RELEASES)[8:], indirect=True)
+def test_an_offline_agent_keeps_its_label(piko, stored):
+    node = piko.server("--state-dir", stored[0] / "state", *GUARDS, env=stored[1])
+    rows = json.loads(node.ask("/status/agents?details=true", [operator()]).body)
+    assert [(row["endpoint_id"], row["label"]) for row in rows if "label" in row] == [("web", "rack 4")]

@@ -35,7 +35,7 @@ spec:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
         - name: agent
-          image: piko:0.8.0
+          image: piko:0.10.0
           args:
             - agent
             - http

@@ -11,7 +11,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -27,7 +27,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 automountServiceAccountToken: false
 ---
 apiVersion: v1
@@ -37,7 +37,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 data:
   server.yaml: |
     admin:
@@ -64,7 +64,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   clusterIP: None
   selector:
@@ -82,7 +82,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   selector:
     app.kubernetes.io/name: piko
@@ -99,7 +99,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -116,7 +116,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
@@ -135,7 +135,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   ports:
   - name: proxy
@@ -156,7 +156,7 @@ metadata:
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
-    app.kubernetes.io/version: "0.8.0"
+    app.kubernetes.io/version: "0.10.0"
 spec:
   replicas: 3
   selector:
@@ -173,7 +173,7 @@ spec:
       labels:
         app.kubernetes.io/name: piko
         app.kubernetes.io/instance: piko
-        app.kubernetes.io/version: "0.8.0"
+        app.kubernetes.io/version: "0.10.0"
     spec:
       serviceAccountName: piko
       automountServiceAccountToken: false
@@ -187,7 +187,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: piko
-          image: "piko:0.8.0"
+          image: "piko:0.10.0"
           imagePullPolicy: IfNotPresent
           args:
             - server
