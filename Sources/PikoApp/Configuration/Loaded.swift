@@ -57,6 +57,7 @@ struct Loaded<Configuration> {
         if given.wantsHelp { throw help.page(all, defaults: loaded, isComplete: given.wantsAllFlags) }
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
         try FlagReader(fileFlags).apply(given, to: &loaded)
+        try reader.applyInsecureVariable(to: &loaded)
         let paths = Array(given.values.keys)
         loaded.warnings = try YAMLFile.read(loaded.file, into: &loaded.configuration, fileKeys, flags: paths)
         try reader.apply(given, to: &loaded)

@@ -18,7 +18,16 @@ extension ServerConfiguration {
             + AcmeConfiguration.keys.under("acme", \.acme)
             + LoginConfiguration.keys.under("login", \.login)
             + [domainKey, addressKey, secretFileKey, hostsKey, accessKey, serveKey, workloadsKey, portsKey]
-            + [stateDirKey, SharedKeys.gracePeriod(\.gracePeriod)]
+            + [stateDirKey, SharedKeys.gracePeriod(\.gracePeriod), insecureKey]
+    }
+
+    private static var insecureKey: ConfigurationKey<Self> {
+        SharedKeys.insecure(
+            \.insecure,
+            """
+            Listen on all interfaces, for any host name. Allow ports without authentication, issuers without TLS, \
+            weak keys, tenants without endpoints, and changes that no node stores.
+            """)
     }
 
     private static var domainKey: ConfigurationKey<Self> {

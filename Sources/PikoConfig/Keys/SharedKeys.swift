@@ -187,6 +187,13 @@ enum SharedKeys {
         ).live()
     }
 
+    static func insecure<Root>(
+        _ keyPath: WritableKeyPath<Root, Bool>,
+        _ help: String = "Allow sending tokens to another machine without TLS."
+    ) -> ConfigurationKey<Root> {
+        ConfigurationKey("insecure", keyPath, .boolean, "\(help) Or set PIKO_INSECURE=1.")
+    }
+
     /// A key of the versions of Piko after 0.9.
     static func streamWindow<Root>(_ keyPath: WritableKeyPath<Root, Int>) -> ConfigurationKey<Root> {
         ConfigurationKey(

@@ -38,6 +38,8 @@ public struct ServerConfiguration: Equatable, Sendable {
     public var ports: [PublicPort] = []
     /// How long open requests and connections may continue after SIGTERM.
     public var gracePeriod: Duration = .seconds(60)
+    /// Permits what the safety rule refuses.
+    public var insecure = false
 
     public init() {}
 
