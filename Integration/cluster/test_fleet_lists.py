@@ -122,9 +122,8 @@ def test_a_peer_gets_a_token_that_only_reads_for_a_minute(tmp_path):
         assert request(ADMIN + 1, "/status/fleet", {"x-piko-forward": "true"})[0] == 401
 
 
-@pytest.mark.plain("the warning is about an admin port without TLS")
 @pytest.mark.tokenless("with a shared secret, the node could sign")
-def test_a_node_that_cannot_sign_passes_on_the_callers_token_and_warns_once(piko):
+def test_a_node_that_cannot_sign_passes_on_the_callers_token(piko):
     key = ec_key()
     flags = "--admin.auth.ecdsa-public-key", pem(key)
     peer = piko.server(*flags)
@@ -136,7 +135,6 @@ def test_a_node_that_cannot_sign_passes_on_the_callers_token_and_warns_once(piko
 
     eventually(lambda: len(page("/status/cluster/nodes")) == 2)
     assert [page("/status/fleet")["silent"] for _ in range(2)] == [[], []]
-    assert node.log.count("admin tokens are sent to peers without TLS") == 1
 
 
 @pytest.mark.slow

@@ -259,8 +259,9 @@ def test_the_dashboard_shows_hostile_sessions_as_text_and_revokes_a_subject(piko
         conn.reply(*((200, json.dumps([forged]).encode()) if b"/sessions/share" in head.target else (404,)))
 
     (tmp_path / "server.yaml").write_text(json.dumps({"cluster": {"gossip": {"keys": ["0b" * 32]}}}))
-    flags = [*GUARDS, *AUTH, "--config.path", tmp_path / "server.yaml"]
-    [node] = cluster(piko, 1, *flags)
+    flags = [*GUARDS, *AUTH]
+    # The peers have no gossip keys, so that their scripted admin ports get plain text.
+    [node] = cluster(piko, 1, *flags, "--config.path", tmp_path / "server.yaml", "--cluster.gossip.accept-unsealed")
     peer_with_admin_port(piko, node, "node-2", respond, held, *flags)
     peer_with_admin_port(piko, node, "node-3", lambda conn, _: conn.reply(404), held, *flags)
     command = ["agent", "tcp", "db", database.addr, "--connect.url", node.upstream_url, "--connect.token", token(sub="site")]

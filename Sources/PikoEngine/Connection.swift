@@ -259,8 +259,8 @@ public final class Connection {
     /// Whether the connection has closed, or nothing but its close is pending.
     public var isClosing: Bool { stream.map { cuv_stream_is_closing($0) } ?? true }
     /// Whether the system has nothing unread from the peer, neither bytes nor an end. Does not block. Always true for
-    /// carriers other than TCP.
-    public var isSilent: Bool { stream.map { cuv_tcp_is_silent($0) } ?? false }
+    /// carriers other than TCP and TLS.
+    public var isSilent: Bool { stream.map { cuv_tcp_is_silent(cuv_stream_below_tls($0)) } ?? false }
     /// Whether the peer has reset the connection after its end, which the handler does not hear of.
     public var isReset: Bool { stream.map { cuv_tcp_is_reset($0) } ?? true }
     /// For how long the peer's system has sent nothing, although data waits for its acknowledgement. 0 if

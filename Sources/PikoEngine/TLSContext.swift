@@ -79,6 +79,18 @@ public final class TLSContext: @unchecked Sendable {
         return try make(certificate, key, roots, nil, kind, pins: pins)
     }
 
+    /// Creates a context that authenticates both ends by a secret (`SealingKey.secretSize` bytes) instead of
+    /// certificates. A client uses the first secret, and a server accepts each.
+    public static func preShared(secrets: [[UInt8]], isServer: Bool) -> TLSContext {
+        precondition(!secrets.isEmpty && secrets.allSatisfy { $0.count == SealingKey.secretSize })
+        return secrets.flatMap(\.self).withUnsafeBufferPointer { bytes in
+            var kind = cuv_tls_config()
+            (kind.server, kind.secrets, kind.secret_count) = (isServer, bytes.baseAddress, secrets.count)
+            guard let context = try? make(nil, nil, nil, nil, kind) else { preconditionFailure("no memory for TLS") }
+            return context
+        }
+    }
+
     /// A client context with the system's root certificates and no files, so creating it cannot fail. Created once.
     public static let systemRoots: TLSContext = {
         do throws(TLSFault) {

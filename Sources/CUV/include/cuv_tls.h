@@ -32,6 +32,10 @@ typedef struct cuv_tls_config {
     /// Server: the context only lends its certificate to streams that ask for it, and cannot be used for anything else.
     /// It needs 8 KB instead of 25.
     bool lends;
+    /// Instead of certificates: secrets of CUV_SEAL_SECRET_SIZE bytes each, from which pre-shared keys are derived. A
+    /// client offers the first, and a server accepts each.
+    const uint8_t *secrets;
+    size_t secret_count;
 } cuv_tls_config;
 
 /// The file that prevented the creation of a context.
@@ -107,6 +111,8 @@ void cuv_tls_answer(cuv_stream *stream, const cuv_tls_context *from);
 
 /// Returns whether the stream is a TLS stream or a WebSocket on a TLS stream. Loop thread only.
 bool cuv_stream_is_secure(const cuv_stream *stream);
+/// Returns the carrier of a TLS stream, and any other stream itself. Loop thread only.
+const cuv_stream *cuv_stream_below_tls(const cuv_stream *stream);
 
 /// The result of a handshake. The strings are static.
 typedef struct cuv_tls_state {

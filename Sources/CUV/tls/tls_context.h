@@ -38,6 +38,8 @@ struct cuv_tls_context {
     char *plain_answer;
     char *pins;                      // NULL: the server's key is not pinned
     bool trusts_pins_alone;
+    struct cuv_tls_psk *psks;        // NULL: the context uses certificates
+    size_t psk_count;
     int64_t expiry;
     int64_t (*now)(void);            // returns the time that tickets are checked against, in seconds since 1970
     pthread_mutex_t lock;            // protects the fields below
@@ -62,6 +64,11 @@ struct evp_pkey_st *cuv_tls_read_key(struct bio_st *file, bool *encrypted);
 /// Makes a client accept only servers whose key has one of `config->pins`. Returns false when out of memory. Defined in
 /// tls_pin.c.
 bool cuv_tls_require_pins(cuv_tls_context *context, const cuv_tls_config *config);
+
+/// Makes the context use only the keys of `config->secrets`. Returns false if OpenSSL fails. Defined in tls_psk.c, like
+/// the next function.
+bool cuv_tls_use_psks(cuv_tls_context *context, const cuv_tls_config *config);
+void cuv_tls_psks_free(cuv_tls_context *context);
 
 /// Offers HTTP/1.1 to the server, and HTTP/2 if `http2` is set (ALPN, RFC 7301). Returns false when out of memory.
 bool cuv_tls_offer_protocols(struct ssl_st *ssl, bool http2);

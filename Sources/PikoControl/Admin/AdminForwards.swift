@@ -47,12 +47,11 @@ final class AdminForwards {
     /// Memory limit for all answers together, until they have been sent to the clients.
     private let budget = ByteBudget(bytes: min(SystemLimits.current.memory / 8, AdminQuery.maxResponse))
 
-    /// nil if the admin ports of other nodes do not use TLS.
-    private let tls: TLSIdentity?
+    private let node: ServerNode
 
     init(_ node: ServerNode, loop: EventLoop) {
         self.loop = loop
-        tls = node.tls.admins
+        self.node = node
         credentials = PeerCredentials(node)
     }
 
@@ -102,6 +101,7 @@ final class AdminForwards {
     }
 
     private func send(_ call: PeerRequest) {
+        let tls = node.adminTLS(of: call.peer)
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: call.address.host, port: call.address.port)
         var page = HTTPClientRequest(url: url, target: call.request.http.target, timeout: call.timeout.total)
         page.tls = tls

@@ -22,6 +22,7 @@ final class AdminPort {
         gate = TokenGate(node.tokens.admin, on: loop)
         server = HTTPServer(loop: loop)
         server.isEssential = { $0.targetNode == nil && $0.isMonitoring }
+        server.detectTLS = node.peerTLSAtAdminPort
         configure(node.configuration)
     }
 

@@ -18,7 +18,6 @@ struct PeerCredentials {
     private let node: ServerNode
     private var tokens: [[String]: String] = [:]
     private var reusedUntil: Deadline = .distantPast
-    private var hasWarned: Bool = false
 
     init(_ node: ServerNode) { self.node = node }
 
@@ -53,17 +52,7 @@ struct PeerCredentials {
     }
 
     /// - Parameter token: nil passes on the caller's own.
-    mutating func fields(with token: String?, for request: AdminRequest) -> [(name: String, value: String)] {
-        if let token { return [("authorization", "Bearer \(token)")] }
-        if request.caller != nil { warnIfUnencrypted() }
-        return request.credentials
-    }
-
-    private mutating func warnIfUnencrypted() {
-        guard node.tls.admins == nil, !hasWarned else { return }
-        hasWarned = true
-        node.log.warn("admin tokens are sent to peers without TLS") {
-            $0.add("hint", "set admin.tls, or keep the network between the nodes private")
-        }
+    func fields(with token: String?, for request: AdminRequest) -> [(name: String, value: String)] {
+        token.map { [("authorization", "Bearer \($0)")] } ?? request.credentials
     }
 }

@@ -53,8 +53,10 @@ package final class NodeDiagnosticsSource {
     package var cluster: Cluster { node.cluster }
     package var otherNodes: [ClusterNode] { node.otherNodes }
     package var openNodes: [String] { node.openNodes }
-    /// The TLS client settings for connecting to the proxy and admin ports of peers; nil where TLS is off.
-    package var peerTLS: (proxy: TLSIdentity?, admin: TLSIdentity?) { (node.tls.nodes, node.tls.admins) }
+    /// How to dial the port "proxy" or "admin" of a peer; nil for plain text.
+    package var peerTLS: (_ port: String, _ peer: String) -> TLSIdentity? {
+        { [node] port, peer in port == "admin" ? node.adminTLS(of: peer) : node.proxyTLS(of: peer) }
+    }
 
     /// The peers that answer gossip over TCP only. `completion` runs on the gossip loop.
     package func collectPeersWithoutUDP(completion: @escaping @Sendable ([String]) -> Void) {

@@ -66,13 +66,12 @@ final class MinorityPartitionMonitor {
         let peers = node.cluster.nodes.filter { $0.id != node.id }
         let hasJoined = node.readiness.hasCluster.load(ordering: .relaxed)
         for target in state.beginProbeRound(peers: peers, seeds: hasJoined ? seeds : [], now: loop.now) {
-            requestReadiness(of: target)
+            requestReadiness(of: target, tls: node.adminTLS(of: target.id))
         }
     }
 
-    private func requestReadiness(of target: PartitionState.ProbeTarget) {
+    private func requestReadiness(of target: PartitionState.ProbeTarget, tls: TLSIdentity?) {
         guard let address = HostPort(target.adminAddress), !address.host.isEmpty else { return }
-        let tls = node.tls.admins
         let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: address.host, port: address.port)
         let query = "from=\(PercentEncoding.pathSegment(node.id))&to=\(PercentEncoding.pathSegment(target.id))"
         var request = HTTPClientRequest(url: url, target: "/ready?\(query)", timeout: Self.interval)
@@ -80,6 +79,10 @@ final class MinorityPartitionMonitor {
         request.longest = 4096
 
         let exchange = HTTPClient(request, on: loop) { [weak self] in
+            // Other gossip keys may be the cause of the partition. The request has no credentials.
+            if case .failure(let error) = $0, error.dial?.transportError?.isTLS == true, tls?.isPreShared == true {
+                self?.requestReadiness(of: target, tls: nil)
+            }
             guard case .success(let reply) = $0, reply.status == 200 else { return }
             self?.ready[target] = reply.fields[Self.sizeField].flatMap { Int($0) }
         }

@@ -6,9 +6,14 @@ import PikoEngine
 extension EngineError {
     /// What to change in the configuration so that nodes reach each other. nil if the error already says it, or if the
     /// next attempt may succeed without a change.
-    /// - Parameter port: "proxy" or "admin".
-    package func nodeHint(_ port: String = "proxy") -> String? {
-        switch cause {
+    /// - Parameters:
+    ///   - port: "proxy" or "admin".
+    ///   - isPreShared: the dial has used a gossip key instead of certificates.
+    package func nodeHint(_ port: String = "proxy", isPreShared: Bool = false) -> String? {
+        if isPreShared, isTLS {
+            return "give all nodes the same gossip keys and \(port).tls, and no HTTP proxy as \(port).advertise_addr"
+        }
+        return switch cause {
         case .refused, .unreachable: "check that node, its \(port).advertise_addr, and firewalls between the nodes"
         case .notTLS: "set \(port).tls on all nodes or on none"
         case .authority: "set \(port).tls.client.root_cas to the CA bundle that verifies that node's certificate"

@@ -62,14 +62,17 @@ final class NodePool {
 
     private struct Entry {
         let address: String
+        /// nil for plain text.
+        let tls: TLSIdentity?
+        /// The cluster's generation in which `tls` was last found to be right.
+        var generation: UInt64
         /// nil if the address is invalid.
         let pool: ConnectionPool?
     }
 
     private let loop: EventLoop
     private let log: Log
-    /// nil if nodes use plain text.
-    private let tls: TLSIdentity?
+    private let local: ServerNode
     private let sessionSettings: TunnelSettings
     /// The value of `x-piko-member` for a node id.
     private let proof: (String) -> [UInt8]
@@ -79,42 +82,46 @@ final class NodePool {
     private var entries: [String: Entry] = [:]
     /// The time until which each node is not tried after a TLS failure.
     private var unfit: [String: Deadline] = [:]
-    /// Number of TLS failures with other nodes, on all loops.
-    private let unfitCount: Counter
     /// Requests of closed pools, kept until their node is forgotten.
     private var earlier: [String: UInt64] = [:]
     private var earlierShared: [String: UInt64] = [:]
 
-    /// - Parameter streamsPerSession: maximum concurrent requests in a session with another node.
     init(
-        loop: EventLoop, log: Log, tls: ServerTLS, streamsPerSession: UInt32, faults: SessionFaults,
-        proof: @escaping (String) -> [UInt8], onSilentSession: @escaping (ConnectionPool) -> Void
+        of local: ServerNode, on loop: EventLoop, proof: @escaping (String) -> [UInt8],
+        onSilentSession: @escaping (ConnectionPool) -> Void
     ) {
         self.onSilentSession = onSilentSession
         self.proof = proof
         self.loop = loop
-        self.log = log
-        self.tls = tls.nodes
-        unfitCount = tls.unfitNodes
-        sessions = OpenNodeSessions(on: loop, faults: faults)
+        self.local = local
+        log = local.log.named("proxy")
+        sessions = OpenNodeSessions(on: loop, faults: local.refusals.nodeFaults)
         var settings = TunnelSettings(isClient: true)
-        settings.maxStreams = streamsPerSession
+        settings.maxStreams = local.tunnelSettings.maxStreams
         settings.peerServesLate = true
         settings.pingInterval = .milliseconds(2800)
         settings.lostTimeout = settings.pingInterval + FailoverTiming.maxPeerSilence
         sessionSettings = settings
     }
 
-    /// The pool for a node; nil if its address is invalid.
+    /// The pool for a node; nil if its address is invalid. A new pool replaces it if the node returns with another
+    /// release, and after a rotation.
     func pool(to node: NodeChoice) -> ConnectionPool? {
-        if let entry = entries[node.id], entry.address == node.proxyAddress { return entry.pool }
+        let generation: UInt64 = local.cluster.generation
+        if let entry = entries[node.id], entry.address == node.proxyAddress {
+            if entry.generation == generation { return entry.pool }
+            entries[node.id]?.generation = generation
+            if entry.tls === local.proxyTLS(of: node.id) { return entry.pool }
+        }
+
         close(node.id)
-        let pool = makePool(node)
-        entries[node.id] = Entry(address: node.proxyAddress, pool: pool)
+        let tls: TLSIdentity? = local.proxyTLS(of: node.id)
+        let pool = makePool(node, tls: tls)
+        entries[node.id] = Entry(address: node.proxyAddress, tls: tls, generation: generation, pool: pool)
         return pool
     }
 
-    private func makePool(_ node: NodeChoice) -> ConnectionPool? {
+    private func makePool(_ node: NodeChoice, tls: TLSIdentity?) -> ConnectionPool? {
         guard let address = HostPort(node.proxyAddress), !address.host.isEmpty, address.port != 0 else {
             log.peer(.warn, "node without a usable address") {
                 $0.add("node_id", node.id)
@@ -129,7 +136,7 @@ final class NodePool {
         settings.tls = tls
         let pool = ConnectionPool(settings, loop: loop, log: log)
         pool.onTLSFailure = { [weak self] in self?.isUnfit(node.id) }
-        pool.hint = { $0.transportError?.nodeHint() }
+        pool.hint = { $0.transportError?.nodeHint(isPreShared: tls?.isPreShared == true) }
         pool.routes = NodeSessions(
             to: node.id, at: address, tls: tls, settings: sessionSettings, openSessions: sessions, log: log,
             proof: proof, onSilence: { [onSilentSession, weak pool] in pool.map(onSilentSession) })
@@ -145,8 +152,9 @@ final class NodePool {
     }
 
     private func isUnfit(_ id: String) {
-        unfit[id] = loop.now + Self.unfitTime
-        unfitCount.increment()
+        // A peer that refuses the gossip key has usually been rolled back. Requests must wait until gossip shows that.
+        if local.tls.nodes != nil { unfit[id] = loop.now + Self.unfitTime }
+        local.tls.unfitNodes.increment()
     }
 
     /// Requests sent to each node.

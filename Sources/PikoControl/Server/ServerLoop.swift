@@ -35,8 +35,7 @@ final class ServerLoop: EndingLoop {
     let outcomes: OutcomeRecorder
     private(set) lazy var upstreams = TunnelUpstreams(server: self)
     private(set) lazy var otherNodes: NodePool = NodePool(
-        loop: loop, log: node.log.named("proxy"), tls: node.tls, streamsPerSession: node.tunnelSettings.maxStreams,
-        faults: node.refusals.nodeFaults, proof: { [unowned self] in membership.proof(to: $0) },
+        of: node, on: loop, proof: { [unowned self] in membership.proof(to: $0) },
         onSilentSession: { [unowned self] in proxy.retrySafeRequests(on: $0, isSessionOnly: true) })
     private(set) lazy var memberSessions = MemberSessions(server: self)
     private(set) lazy var forwardConnections = SharedForwardConnections(server: self)
@@ -196,8 +195,7 @@ final class ServerLoop: EndingLoop {
 
     private func acceptClient(_ connection: Connection) {
         if let refusal = refusal(of: connection) {
-            return refusedConnections.refuse(
-                startTLS(on: connection) ?? connection, status: refusal.status, text: refusal.text)
+            return refuse(startTLS(on: connection) ?? connection, status: refusal.status, text: refusal.text)
         }
         guard node.isBalanced.load(ordering: .relaxed), mayBeLoadBalancer(connection) else {
             return proxy.serve(connection)
@@ -231,7 +229,14 @@ final class ServerLoop: EndingLoop {
     /// Refuses a connection because hardly any file descriptor is left, so that the other ports still work.
     private func turnAwaySurplus(_ connection: Connection) {
         noteSurplus()
-        refusedConnections.refuse(connection, status: 503, text: "too many open connections")
+        refuse(connection, status: 503, text: "too many open connections")
+    }
+
+    /// A peer can read the response only inside its TLS.
+    private func refuse(_ connection: Connection, status: UInt16, text: StaticString) {
+        let mayBePeer: Bool = !connection.isSecure && connection.peerAddress.map(membership.includes) == true
+        refusedConnections.refuse(
+            connection, status: status, text: text, detectTLS: mayBePeer ? node.peerTLSAtProxyPort : nil)
     }
 
     func noteSurplus() {

@@ -41,7 +41,6 @@ struct SessionReset: Sendable {
 
     /// Requests that make each peer with the endpoint send the reset. Their responses carry no information.
     func peerRequests(from server: ServerLoop) -> [HTTPClientRequest] {
-        let tls = server.node.tls.nodes
         var handshake = HandshakeRequest()
         handshake.listener = holder.id
 
@@ -50,6 +49,7 @@ struct SessionReset: Sendable {
             let proof = String(decoding: server.membership.proof(to: peer.id), as: UTF8.self)
             guard !proof.isEmpty, let address = HostPort(peer.proxyAddress), !address.host.isEmpty else { continue }
 
+            let tls = server.node.proxyTLS(of: peer.id)
             let url = ConfiguredURL(scheme: tls == nil ? .http : .https, host: address.host, port: address.port)
             let target = ReservedPath.path(to: holder.endpoint, service: .tcp)
             var request = HTTPClientRequest(url: url, target: target, timeout: Self.peerTimeout)

@@ -10,7 +10,8 @@ extension ServerNode {
     /// What peers learn about this node through encrypted gossip.
     var announcedFeatures: [String] {
         let pin: [String] = configuration.proxy.auth.server.map { [$0.pin.description] } ?? []
-        return features.announced + [RelayedDialAttestation.feature] + pin
+        let encryption: [String] = tls.cluster == nil ? [] : [ClusterTLS.feature]
+        return features.announced + [RelayedDialAttestation.feature] + encryption + pin
     }
 
     /// Call it after each check of the certificate files.

@@ -71,15 +71,17 @@ struct ServerTLS: Sendable {
     let certificates = CertificateCache()
     var upstream: TLSPort?
     var admin: TLSPort?
-    /// For the proxy ports of other nodes; nil if they do not use TLS.
+    /// For the proxy ports of other nodes; nil if no TLS is configured for them.
     var nodes: TLSIdentity?
-    /// For the admin ports of other nodes; nil if they do not use TLS.
+    /// The same for their admin ports.
     var admins: TLSIdentity?
+    /// nil without gossip keys.
+    var cluster: ClusterTLS?
     var refusals: Counter?
     /// The number of connections to other nodes' proxy ports that failed because of TLS.
     let unfitNodes = Counter(
         "piko_tls_node_failures_total",
-        help: "Failed TLS connections to peers. After a failure, this node sends that peer no requests for 5 s.")
+        help: "Failed TLS connections to peers. With proxy.tls, this node then sends that peer no requests for 5 s.")
     private let failures = Counter(
         "piko_tls_handshake_failures_total", help: "TLS handshakes with clients or agents that failed.", by: ["port"],
         known: [["proxy"], ["upstream"], ["admin"]])
@@ -97,6 +99,7 @@ struct ServerTLS: Sendable {
             try store.server(upstream, "upstream.tls", sharesTickets: !secrets.isEmpty), name: "upstream",
             failures: failures, log: log)
         self.upstream?.shareTickets(secrets)
+        if !secrets.isEmpty { cluster = ClusterTLS(failures: failures, log: log) }
         self.admin = TLSPort(
             try store.server(admin, "admin.tls"), name: "admin", failures: failures, log: log)
         if proxy.reachesOthers || configuration.ordersCertificates {
@@ -145,7 +148,7 @@ extension PrometheusText {
     /// Adds nothing if the node does not use TLS. The original has no such metrics.
     /// - Parameter certificates: all that the node shows.
     mutating func add(_ tls: ServerTLS, _ certificates: [CertificateState]) {
-        guard !tls.ports.isEmpty || tls.nodes != nil || tls.admins != nil else { return }
+        guard !tls.ports.isEmpty || tls.nodes != nil || tls.admins != nil || tls.cluster != nil else { return }
         add(tls.counters)
         begin(
             "piko_tls_certificate_not_after_timestamp_seconds", .gauge,

@@ -11,6 +11,14 @@ import PikoRuntime
 extension ServerPhases {
     func acceptTLS(from client: ClientConnection, firstBytes bytes: UnsafeRawBufferPointer) -> Int? {
         guard let server else { return nil }
+        switch server.node.peerTLSAtProxyPort?(client.downstream, bytes) {
+        case .plain, nil: break
+        case .needsMore: return 0
+        case .started(let secure):
+            client.read(from: secure)
+            return 0
+        }
+
         let sites = server.node.sites
         let tls = server.node.tls
         if sites.readsServerNames {

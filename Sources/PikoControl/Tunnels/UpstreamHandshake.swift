@@ -117,7 +117,7 @@ final class UpstreamHandshake: ConnectionHandler {
         if let refusal = AgentRequestTarget.refusalForControlCharacters(head) { return refuse(connection, refusal) }
         if RelayedDialAttestation.hasRelayedDialPrefix(head.pathAndQuery) {
             guard let passed, request.continuesTunnel else { return refuse(connection, .notFound) }
-            let isCertified = passed.hasCertificate && connection.isSecure
+            let isCertified = passed.hasCertificate && connection.isSecure && server.node.tls.proxy != nil
             guard isCertified || !server.node.requiresAgentCertificates else { return sendElsewhere(connection) }
         }
         let route = renewing == nil ? server.node.upstreamPortHandler(for: head) : nil

@@ -301,9 +301,6 @@ extension Message {
             unclear: "a logout has ended the login of one browser only",
             "A logout could not be stored, so the user's other sessions stay valid.",
             fix: "To end them, revoke the user."),
-        .warning(
-            "admin tokens are sent to peers without TLS", "Admin tokens are sent to peers without TLS.",
-            fix: "Set `admin.tls`, or keep the network between the nodes private."),
     ]
 
     /// Cluster

@@ -23,7 +23,7 @@ final class PeerProber {
     private static let memory: TimeAmount = .seconds(12)
 
     private let host: any ServerFeatureContext
-    private let tls: (proxy: TLSIdentity?, admin: TLSIdentity?)
+    private let tls: (_ port: String, _ peer: String) -> TLSIdentity?
     private var nextRound = Deadline.distantPast
     private var rotation: [String] = []
     private var dials: [String: Dialer] = [:]
@@ -44,7 +44,7 @@ final class PeerProber {
     /// The number of dials that failed because this node had no free file descriptor. They are not the peer's fault.
     private(set) var exhaustedDials: UInt64 = 0
 
-    init(host: any ServerFeatureContext, tls: (proxy: TLSIdentity?, admin: TLSIdentity?)) {
+    init(host: any ServerFeatureContext, tls: @escaping (_ port: String, _ peer: String) -> TLSIdentity?) {
         self.host = host
         self.tls = tls
     }
@@ -95,18 +95,19 @@ final class PeerProber {
         requests = [:]
     }
 
-    private func dial(port: String, at text: String, of id: String, isRepeated: Bool = false) {
+    private func dial(port: String, at text: String, of id: String, isRepeated: Bool = false, isPlain: Bool = false) {
         let key = "\(port) \(id)"
         guard dials[key] == nil, requests[key] == nil else { return }
         guard let address = HostPort(text), !address.host.isEmpty, address.port != 0 else { return }
 
-        let identity = port == "admin" ? tls.admin : tls.proxy
+        let identity = isPlain ? nil : tls(port, id)
+        let isPreShared: Bool = identity?.isPreShared == true
         dials[key] = Dialer.dial(
             host: address.host, port: address.port, timeout: Self.timeout, tls: identity?.context,
             serverName: identity?.serverName, on: host.loop
         ) { [weak self] result in
             guard let self else { return }
-            dials[key] = nil
+            let isInHandshake: Bool = dials.removeValue(forKey: key)?.facts.step == .tls
             switch result {
             case .success(let connection) where port == "proxy" && answersProbes(id):
                 sendPaddedRequest(to: id, at: address, on: connection)
@@ -115,10 +116,16 @@ final class PeerProber {
                 guard port == "admin" else { return connection.close() }
                 verifyNodeID(id, at: address, on: connection)
             case .failure(let error) where error.isExhaustion: exhaustedDials += 1
+            case .failure(let error) where isPreShared && error.isTLS && missing.contains(id):
+                // Other gossip keys may be why the peer is missing. The probe has no credentials.
+                dial(port: port, at: text, of: id, isPlain: true)
+            case .failure(let error) where isPreShared && isInHandshake && error == .timeout:
+                // The port is open, but a blocked loop does not answer a handshake.
+                if port == "proxy" { recordResponse(of: id, isMissing: true) }
             case .failure(let error):
                 if port == "admin" { blocked.remove(id) }
                 guard !missing.contains(id) else { return }
-                let failure = (error.description, error.nodeHint(port) ?? "")
+                let failure = (error.description, error.nodeHint(port, isPreShared: isPreShared) ?? "")
                 links.recordDial(to: port, of: id, failure: failure, now: WallTime.now)
                 // A port is reported after two failed dials. After a timeout, dial again at once: a peer that was only
                 // restarting would be back by now.
@@ -129,7 +136,7 @@ final class PeerProber {
 
     /// A dial alone succeeds through an MTU black hole, and at a node whose loops are blocked. Any response counts.
     private func sendPaddedRequest(to id: String, at address: HostPort, on connection: Connection) {
-        let url = ConfiguredURL(scheme: tls.proxy == nil ? .http : .https, host: address.host, port: address.port)
+        let url = ConfiguredURL(scheme: connection.isSecure ? .https : .http, host: address.host, port: address.port)
         var request = HTTPClientRequest(url: url, target: "/_piko/ready", timeout: FailoverTiming.maxPeerSilence)
         // The peer probably has the same limit, and would log a longer head.
         let count = min(Self.padding, host.configuration.proxy.http.maxHeaderBytes - 400)
@@ -139,19 +146,21 @@ final class PeerProber {
         let client = HTTPClient(request, on: host.loop) { [weak self] result in
             guard let self else { return }
             requests["proxy \(id)"] = nil
-            guard !blocked.contains(id) else { return recordBlockedLoop(of: id) }
-            var reason: String?
-            if case .failure(let error) = result, error.isTimeout {
-                reason = "its port accepts connections, but a padded request gets no response"
-            }
-            links.recordDial(to: "proxy", of: id, failure: reason.map { ($0, "") }, isOpen: true, now: WallTime.now)
+            let isMissing: Bool = if case .failure(let error) = result { error.isTimeout } else { false }
+            recordResponse(of: id, isMissing: isMissing)
         }
         requests["proxy \(id)"] = client
         client.start(on: connection)
     }
 
+    private func recordResponse(of id: String, isMissing: Bool) {
+        guard !blocked.contains(id) else { return recordBlockedLoop(of: id) }
+        let failure = ("its port accepts connections, but a padded request gets no response", "")
+        links.recordDial(to: "proxy", of: id, failure: isMissing ? failure : nil, isOpen: true, now: WallTime.now)
+    }
+
     private func verifyNodeID(_ id: String, at address: HostPort, on connection: Connection) {
-        let url = ConfiguredURL(scheme: tls.admin == nil ? .http : .https, host: address.host, port: address.port)
+        let url = ConfiguredURL(scheme: connection.isSecure ? .https : .http, host: address.host, port: address.port)
         let expected = PercentEncoding.pathSegment(id)
         let target = "/ready?from=\(PercentEncoding.pathSegment(host.nodeID))&to=\(expected)"
         var request = HTTPClientRequest(url: url, target: target, timeout: Self.interval)

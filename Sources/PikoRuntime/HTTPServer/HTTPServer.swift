@@ -25,6 +25,8 @@ package final class HTTPServer {
     /// Whether to read a request's body. If not, the handler runs without it, so that unauthenticated clients use no
     /// memory.
     package var admitsBody: (HTTPRequest) -> Bool = { _ in true }
+    /// Lets a plain port also accept TLS.
+    package var detectTLS: OptionalTLS.Detector?
     package let refused = Counter(
         "piko_admin_requests_refused_total",
         help: "Requests and connections that the admin port refused, by status code.", by: ["status"])

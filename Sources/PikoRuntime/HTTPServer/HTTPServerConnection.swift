@@ -17,7 +17,7 @@ package final class HTTPServerConnection: ConnectionHandler {
     private static let closeTimeout: TimeAmount = .seconds(1)
 
     /// The client's connection. A handler that streams its response writes here, and never calls `respond`.
-    package let connection: Connection
+    package private(set) var connection: Connection
     private let server: HTTPServer
     /// Whether the connection is beyond the server's limit. It then gets one response and is closed. Only the pages for
     /// monitoring systems are served; all others get a 503.
@@ -90,6 +90,7 @@ package final class HTTPServerConnection: ConnectionHandler {
         // Discard anything after the final response, such as the rest of a refused body.
         if isClosing { return bytes.count }
         if pendingBody != nil { return chunks == nil ? readBody(bytes) : readChunks(bytes) }
+        if !hasAnswered, !connection.isSecure, startsTLS(with: bytes) { return 0 }
 
         switch reader.read(bytes) {
         case .incomplete: return 0
@@ -99,6 +100,18 @@ package final class HTTPServerConnection: ConnectionHandler {
         case .complete(let count):
             didReadHead()
             return count
+        }
+    }
+
+    /// Whether the first bytes belong to a TLS handshake, or may do so.
+    private func startsTLS(with bytes: UnsafeRawBufferPointer) -> Bool {
+        switch server.detectTLS?(connection, bytes) {
+        case .plain, nil: return false
+        case .needsMore: return true
+        case .started(let secure):
+            connection = secure
+            start()
+            return true
         }
     }
 

@@ -43,6 +43,8 @@ public final class TLSIdentity: Sendable {
     private let section: String
     /// The name that the peer's certificate must have, if it differs from the dialled host.
     public let serverName: String?
+    /// Whether both ends are authenticated by a shared secret instead of certificates.
+    package let isPreShared: Bool
     let files: Files
     private let reading: Mutex<Reading>
     /// The keys that a client accepts now.
@@ -56,10 +58,23 @@ public final class TLSIdentity: Sendable {
         self.section = section
         self.files = files
         self.serverName = serverName
+        isPreShared = false
         pins = Mutex(files.pins)
         let stamps = Self.stamps(files)
         let context = try Self.read(files, section)
         reading = Mutex(Reading(context: context, stamps: stamps, seen: stamps, readAt: .now))
+    }
+
+    /// An identity without files, which is never refreshed. See `TLSContext.preShared`.
+    /// - Parameter serverName: nil for a server.
+    package init(secrets: [[UInt8]], serverName: String?) {
+        section = ""
+        files = Files(isServer: serverName == nil)
+        self.serverName = serverName
+        isPreShared = true
+        pins = Mutex(nil)
+        let context: TLSContext = .preShared(secrets: secrets, isServer: serverName == nil)
+        reading = Mutex(Reading(context: context, stamps: [], seen: [], readAt: .now))
     }
 
     /// The context for new connections. Any thread.

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: MIT
+// TLS between nodes, keyed from the gossip keys, on proxy and admin ports without TLS of their own. Any thread.
+
+import PikoCluster
+import PikoCore
+import PikoEngine
+import PikoRuntime
+import Synchronization
+
+/// The identities for the current gossip keys. They are created on first use, so a single server has none.
+final class ClusterTLS: Sendable {
+    /// What a node announces by gossip.
+    static let feature: String = "node-tls"
+    /// Tells the handshake of a peer from that of TLS passthrough. No host has such a name (RFC 6761 6.4).
+    static let serverName: String = "node.piko.invalid"
+    private static let handshakeTimeout: TimeAmount = .seconds(10)
+
+    private struct Keyed {
+        let secrets: [GossipSecret]
+        let identity: TLSIdentity
+    }
+
+    private let client: Mutex<Keyed?> = Mutex(nil)
+    private let server: Mutex<Keyed?> = Mutex(nil)
+    private let failures: Counter
+    private let log: Log
+
+    init(failures: Counter, log: Log) {
+        self.failures = failures
+        self.log = log
+    }
+
+    /// The identity for dialing a peer; nil if the peer is known not to accept it.
+    ///
+    /// A peer's addresses can arrive before its features, and each node with gossip keys announces some. So a peer
+    /// without features gets plain text only while nodes without keys are members.
+    func identity(forDialing peer: String, in cluster: Cluster) -> TLSIdentity? {
+        let proofs: MemberProofs = cluster.proofs
+        let features: [String] = cluster.node(peer)?.features ?? []
+        let isAccepted: Bool = features.isEmpty ? !proofs.acceptsUnsealed : features.contains(Self.feature)
+        guard isAccepted, let secret = proofs.secrets.first else { return nil }
+
+        return client.withLock { Self.identity(for: [secret], isServer: false, cached: &$0) }
+    }
+
+    /// Starts TLS if the bytes are the ClientHello of a peer.
+    /// - Parameter port: "proxy" or "admin".
+    func accept(
+        _ connection: Connection, firstBytes: UnsafeRawBufferPointer, at port: String, in cluster: Cluster
+    ) -> OptionalTLS {
+        let hello: SNIParseResult = .parse(firstBytes)
+        guard hello == .name(Self.serverName) else { return hello == .needsMore ? .needsMore : .plain }
+        let secrets: [GossipSecret] = cluster.proofs.secrets
+        guard !secrets.isEmpty else { return .plain }  // gossip has not started yet
+
+        let identity: TLSIdentity = server.withLock { Self.identity(for: secrets, isServer: true, cached: &$0) }
+        guard let secure = try? connection.startTLS(identity.context, timeout: Self.handshakeTimeout) else {
+            return .plain
+        }
+        TLSPort(identity, name: port, failures: failures, log: log)?.watch(secure)
+        return .started(secure)
+    }
+
+    private static func identity(for secrets: [GossipSecret], isServer: Bool, cached: inout Keyed?) -> TLSIdentity {
+        if let cached, cached.secrets == secrets { return cached.identity }
+
+        let identity: TLSIdentity = TLSIdentity(secrets: secrets.map(\.bytes), serverName: isServer ? nil : serverName)
+        cached = Keyed(secrets: secrets, identity: identity)
+        return identity
+    }
+}
+
+extension ServerNode {
+    /// How to dial a peer's proxy port; nil for plain text. Configured TLS takes precedence.
+    func proxyTLS(of peer: String) -> TLSIdentity? { tls.nodes ?? tls.cluster?.identity(forDialing: peer, in: cluster) }
+
+    /// The same for its admin port.
+    func adminTLS(of peer: String) -> TLSIdentity? {
+        tls.admins ?? tls.cluster?.identity(forDialing: peer, in: cluster)
+    }
+
+    /// nil if the proxy port has TLS of its own: a peer must then pass its `client_cas`, also on the redirect port.
+    var peerTLSAtProxyPort: OptionalTLS.Detector? { tls.proxy == nil ? peerTLS(at: "proxy") : nil }
+    var peerTLSAtAdminPort: OptionalTLS.Detector? { tls.admin == nil ? peerTLS(at: "admin") : nil }
+
+    private func peerTLS(at port: String) -> OptionalTLS.Detector? {
+        guard let tls = tls.cluster else { return nil }
+        return { [cluster] in tls.accept($0, firstBytes: $1, at: port, in: cluster) }
+    }
+}
