@@ -44,6 +44,7 @@ def test_the_service_sees_the_client_address_once_and_no_trace_of_the_second_nod
     assert head.get("x-piko-node") is None and head.get("x-piko-refused") is None
 
 
+@pytest.mark.plain("a server with TLS keeps only those of trusted proxies")
 def test_forwarded_headers_of_earlier_proxies_are_kept(pair, service):
     front, _ = pair
     before = [("X-Forwarded-For", "10.1.1.1"), ("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "shop.example")]

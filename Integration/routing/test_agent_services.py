@@ -81,6 +81,7 @@ def test_a_removed_header_has_no_other_spelling_and_is_no_trailer(piko, service)
     assert (answer.get("x_debug"), answer.body, answer.trailers) == (None, b"ab", [(b"X-Sum", b"9")])
 
 
+@pytest.mark.plain("a server with TLS replaces X-Forwarded-Proto")
 def test_a_file_is_renamed_below_the_base_path_and_never_above_it(piko, service):
     node = piko.server()
     piko.agent("http", node, "plain", service.addr)

@@ -93,7 +93,7 @@ final class HealthCheck {
     private func startCheck() {
         assert(cancel == nil, "only one check runs at a time")
         lastStart = loop.now
-        awaitsHosts = publicHosts == nil && listener.hostHeader.isEmpty
+        awaitsHosts = publicHosts == nil && listener.hostForService.isEmpty
         guard let requests else { return probeByTCPConnect() }
 
         let probes = HealthProbe.requestVariants(of: requests.target, for: listener, publicHosts: publicHosts ?? [])

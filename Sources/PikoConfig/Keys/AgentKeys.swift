@@ -153,7 +153,10 @@ extension ListenerConfiguration {
             """)
         let hostHeader = ConfigurationKey(
             "host_header", \Self.hostHeader, .hostHeader,
-            "Host header for the service. 'rewrite' sends the service's own address. Default: the client's Host.")
+            """
+            Host header for the service. 'rewrite' sends the service's own address. Default: the client's Host, or \
+            rewrite with allow_requests.
+            """)
         let upstreamProtocol = ConfigurationKey(
             "upstream_protocol", \Self.upstreamProtocol, .word("HTTP"),
             "http1, or h2c for services that need HTTP/2 without TLS, such as gRPC servers.")

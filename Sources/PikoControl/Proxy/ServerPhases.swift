@@ -212,6 +212,8 @@ final class ServerPhases: RequestPhases {
             rewrite.clientAddress = client.peer.text
             rewrite.proto = client.isSecure || client.proxy.settings.clientsUseTLS ? .https : .http
             rewrite.addsForwardedHost = true
+            rewrite.removesForwarded = client.isKnownNotToBeProxy
+            rewrite.host = client.request.resolution.site.hostForService
         }
         rewrite.marksForward = true
         rewrite.marksHTTP1 = client.request.traits.isGRPC && !client.isUntimed

@@ -24,6 +24,10 @@ public struct RequestRewrite {
     public var proto: ForwardedProto?
     /// Adds X-Forwarded-Host with the request's Host if the request has none.
     public var addsForwardedHost = false
+    /// Removes X-Forwarded-Host, X-Forwarded-Proto and Forwarded, because their sender is not a trusted proxy.
+    public var removesForwarded = false
+    /// Replaces the request's Host, and each other field that names a host. nil keeps them.
+    public var host: String?
     /// Adds `x-piko-forward: true`. The same field in the request is always removed.
     public var marksForward = false
     /// Adds `x-piko-http1: 1`. The same field in the request is always removed.
@@ -80,6 +84,11 @@ extension RequestHead {
     public func write(_ rewrite: RequestRewrite, _ changes: HeaderChanges? = nil, to writer: HeadWriter) -> Int {
         writer.reserve(memory.count + rewrite.clientAddress.count + rewrite.pathPrefix.count + 512)
         writeLine(behind: rewrite.pathPrefix, without: rewrite.strippedPath, to: writer)
+        if let host = rewrite.host {
+            writer.append(lines: "Host: \(host)\r\nX-Forwarded-Host: \(host)\r\n")
+        } else if !hasHost {
+            writeMissingHost(to: writer)
+        }
         let seen = writeFields(rewrite, changes, to: writer)
         if traits.isUpgrade, facts.offersHidden { writeUpgrade(to: writer) }
         writeAdded(rewrite, seen, to: writer)
@@ -101,7 +110,6 @@ extension RequestHead {
             writer.append(value: UnsafeRawBufferPointer(rebasing: path[stripped...]))
         }
         writer.append(" HTTP/1.1\r\n")
-        if !hasHost { writeMissingHost(to: writer) }
     }
 
     private func writeMissingHost(to writer: HeadWriter) {
@@ -136,10 +144,13 @@ extension RequestHead {
     /// Whether a line is forwarded unchanged.
     private func stays(_ field: HeadField, _ rewrite: RequestRewrite, _ seen: inout Seen) -> Bool {
         switch field.known {
-        case .host: return hasHost
+        case .host: return hasHost && rewrite.host == nil
         case .upgrade: return traits.isUpgrade && !facts.offersHidden
         case .http2Settings: return !field.isNominated
         case .xForwardedFor: return rewrite.clientAddress.isEmpty
+        case .xForwardedProto where rewrite.removesForwarded: return false
+        case .xForwardedHost where rewrite.removesForwarded || rewrite.host != nil: return false
+        case .forwarded: return !rewrite.removesForwarded && rewrite.host == nil
         case .xForwardedProto: seen.forwardedProto = true
         case .xForwardedHost: seen.forwardedHost = true
         case .xPikoForward, .xPikoAuthorization, .xPikoNode, .xPikoMember, .xPikoHTTP1, .xPikoSilence,
@@ -195,7 +206,9 @@ extension RequestHead {
         if let proto = rewrite.proto, !seen.forwardedProto {
             writer.append(proto == .https ? "X-Forwarded-Proto: https\r\n" : "X-Forwarded-Proto: http\r\n")
         }
-        if rewrite.addsForwardedHost, !seen.forwardedHost, let host { writer.field("X-Forwarded-Host", host) }
+        if rewrite.addsForwardedHost, !seen.forwardedHost, rewrite.host == nil, let host {
+            writer.field("X-Forwarded-Host", host)
+        }
         if rewrite.marksForward { writer.append("x-piko-forward: true\r\n") }
         if rewrite.marksHTTP1 { writer.append("x-piko-http1: 1\r\n") }
         if !rewrite.requestID.isEmpty {

@@ -60,7 +60,7 @@ public struct HealthProbe: Equatable, Sendable {
     {
         let own = listener.service?.authority ?? "localhost"
         // With `host_header`, the listener overwrites Host anyway, so other host names need not be tried.
-        let hosts = listener.hostHeader.isEmpty ? [own] + publicHosts : [own]
+        let hosts = listener.hostForService.isEmpty ? [own] + publicHosts : [own]
         let mayBeGRPC = listener.upstreamProtocol == .h2c || listener.service?.scheme == .https
         return hosts.map { Self(target: target, host: $0) }
             + (mayBeGRPC && !isGRPCHealthCheckPath(target) ? [Self(target: grpcPath, host: own)] : [])

@@ -36,6 +36,13 @@ public struct PublicURL: Equatable, Sendable, CustomStringConvertible {
         self[endpoint] == nil ? host : "\(EndpointName.withoutRoute(endpoint)).\(host)"
     }
 
+    /// `host(of:)` as a browser sends it in Host.
+    func authority(of endpoint: String) -> String {
+        var url: ConfiguredURL = domain
+        url.host = host(of: endpoint).lowercased()
+        return url.authority
+    }
+
     /// The URL without "*.", where people log in.
     public var home: String { domain.description }
 

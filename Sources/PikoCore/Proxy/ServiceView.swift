@@ -36,10 +36,10 @@ public final class ServiceView: Sendable {
     ///   view. Every listener changes these.
     public init?(_ listener: ListenerConfiguration, isForAddresses: Bool = false) {
         guard let service = listener.service else { return nil }
-        let isRewritten = listener.hostHeader == "rewrite"
+        let isRewritten = listener.hostForService == "rewrite"
         let stripped = listener.strippedPath
         addresses = ServiceURLRewriter(
-            service, host: isRewritten ? service.authority : listener.hostHeader, stripped: stripped)
+            service, host: isRewritten ? service.authority : listener.hostForService, stripped: stripped)
         cookies = listener.mapCookies
         let lines = listener.setRequestHeaders
         let removed =
@@ -51,7 +51,7 @@ public final class ServiceView: Sendable {
         requestEdits = RequestEdits(set: lines + prefix, remove: removed, hiding: hidden)
         unprefixedEdits = prefix.isEmpty ? requestEdits : RequestEdits(set: lines, remove: removed, hiding: hidden)
         responseEdits = HeaderEdits(set: listener.setResponseHeaders, remove: listener.removeResponseHeaders)
-        let isPlain = listener.hostHeader.isEmpty && requestEdits.usual.isEmpty && responseEdits.isEmpty
+        let isPlain = listener.hostForService.isEmpty && requestEdits.usual.isEmpty && responseEdits.isEmpty
         if isPlain, !isForAddresses { return nil }
     }
 

@@ -66,7 +66,7 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// Who can open the endpoint, of those whom the server's rules let in. Empty: all of them.
     public var allow: [String] = []
     public var upstreamProtocol = UpstreamProtocol.http1
-    /// http: the Host header for the service. Empty: the client's Host. `rewrite`: the service's own address.
+    /// http: the key `host_header`. `hostForService` adds its default.
     public var hostHeader = ""
     /// http, for a part of an endpoint: the service gets /x instead of /api/x.
     public var stripPath = false
@@ -114,9 +114,13 @@ public struct ListenerConfiguration: Equatable, Sendable {
     /// The path that the service does not see, without its first slash. Empty: it sees all of it.
     public var strippedPath: String { stripPath ? EndpointName.routePath(of: endpointID) : "" }
 
+    /// The Host header for the service. Empty: the client's Host. `rewrite`: the service's own address. That is the
+    /// default under `allow_requests`, whose rules would otherwise apply to any site at that address.
+    public var hostForService: String { hostHeader.isEmpty && !allowRequests.isEmpty ? "rewrite" : hostHeader }
+
     /// Set if the service may be a virtual host: its web server would choose another site for the client's `Host`.
     public var hostNotice: String? {
-        guard self.protocol == .http, hostHeader.isEmpty, let service, service.port > 0, !service.isOnThisMachine,
+        guard self.protocol == .http, hostForService.isEmpty, let service, service.port > 0, !service.isOnThisMachine,
             NumericAddress(service.host) == nil
         else { return nil }
         return "requests keep the endpoint's public Host; to send Host: \(service.authority), "

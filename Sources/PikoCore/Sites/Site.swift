@@ -21,6 +21,8 @@ public final class Site: Sendable {
     public let isNamed: Bool
     /// The host name in lower case, without its port and final dot. Empty if there is none.
     public let host: String
+    /// Replaces a Host that has not selected the endpoint, and could select another site behind the agent.
+    public let hostForService: String?
     private let hostRole: LoginRole
     /// Whether `x-piko-endpoint` names the endpoint, whatever the host name.
     private let hasField: Bool
@@ -55,11 +57,12 @@ public final class Site: Sendable {
         endpoint: String?, host: String = "", place: LoginRole = .elsewhere, hasField: Bool = false,
         isForeign: Bool = false, isConfigured: Bool = false, ownsHost: Bool = false, isBareDomain: Bool = false,
         source: (names: RequestRoutingHeaders.OwnedCopy, version: UInt64)? = nil, parts: [String] = [],
-        access: AccessRules? = nil, caching: SharedCaching = []
+        access: AccessRules? = nil, caching: SharedCaching = [], hostForService: String? = nil
     ) {
         self.endpoint = endpoint ?? ""
         isNamed = endpoint != nil
         self.host = host
+        self.hostForService = hostForService
         hostRole = place
         self.hasField = hasField
         self.isForeign = isForeign
@@ -71,7 +74,8 @@ public final class Site: Sendable {
         self.parts = parts.map {
             Site(
                 endpoint: $0, host: host, place: place, hasField: hasField, isForeign: isForeign,
-                isConfigured: isConfigured, isBareDomain: isBareDomain, access: access, caching: caching)
+                isConfigured: isConfigured, isBareDomain: isBareDomain, access: access, caching: caching,
+                hostForService: hostForService)
         }
         routeIndex = parts.count < RouteIndex.minRoutes ? nil : RouteIndex(self.parts.map(\.rules.route))
         rules = EndpointRules(for: endpoint ?? "", by: access)

@@ -30,8 +30,8 @@ public struct SiteTable: Sendable {
     private var hasLogin = false
     /// `domain` in lower case.
     private var domain = ""
-    /// The host of `address`.
-    private var address: String?
+    private var address: ConfiguredURL?
+    private var publicURL: PublicURL?
     /// Incremented whenever a name may resolve differently.
     public private(set) var version: UInt64 = 0
 
@@ -87,7 +87,8 @@ public struct SiteTable: Sendable {
 
         hasLogin = configuration.login.isEnabled
         domain = configuration.domain.lowercased()
-        address = configuration.address?.host
+        address = configuration.address
+        publicURL = configuration.proxy.publicURL
         let home = configuration.domain.isEmpty ? nil : LoginHostClassifier(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginHostClassifier.init)].compactMap(\.self)
         version += 1
@@ -104,20 +105,23 @@ public struct SiteTable: Sendable {
         let place = homes.lazy.map { $0.loginRole(of: host, hasDot: hasDot) }.first { $0 != .elsewhere } ?? .elsewhere
         let configured = hosts?.endpoint(of: host)
         // A server with `address` is also reached by its other IP addresses, as in its own network.
-        let isAddress: Bool = address != nil && (host == address || value?.endpoint == nil)
+        let isAddress: Bool = address != nil && (host == address?.host || value?.endpoint == nil)
         let isForeign = configured == nil && !isAddress && names.host.map { domains?.contains($0) == false } ?? false
         let isBareDomain = configured == nil && (isAddress || domains?.isBareName(host) == true)
 
         var label: String?
         // Endpoints share the bare domain, so there, a response to a request without the header varies by it too.
         var caching: SharedCaching = (names.endpoint != nil || isBareDomain) && !names.isForwarded ? .perEndpoint : []
+        // A peer has replaced the Host already. A custom domain and a repeated first label name the endpoint anyway.
+        var isChosenByField: Bool { names.endpoint != nil && caching.contains(.perEndpoint) }
         func site(_ endpoint: String?, isConfigured: Bool = false, isSettled: Bool = true) -> Site {
             Site(
                 endpoint: endpoint, host: host, place: place, hasField: names.endpoint != nil, isForeign: isForeign,
                 isConfigured: isConfigured, ownsHost: configured != nil && endpoint == configured,
                 isBareDomain: isBareDomain,
                 source: isSettled ? (RequestRoutingHeaders.OwnedCopy(names), version) : nil,
-                parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access, caching: caching)
+                parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access, caching: caching,
+                hostForService: isChosenByField ? endpoint.flatMap(ownHost) : nil)
         }
 
         // Some CDNs ignore Vary, and would serve this response to the clients of the host name's own endpoint. That
@@ -150,6 +154,9 @@ public struct SiteTable: Sendable {
         guard let other = here.meant(by: lower) ?? elsewhere.meant(by: lower) else { return (site(lower), nil) }
         return (site(lower, isSettled: false), site(other, isSettled: false))
     }
+
+    /// The Host with which clients reach an endpoint; nil if the configuration does not say.
+    private func ownHost(of endpoint: String) -> String? { publicURL?.authority(of: endpoint) ?? address?.authority }
 
     /// The site of an endpoint that is selected by a reserved path or a public port, instead of by the host name.
     /// - Parameter named: the site of the request's host name.
@@ -187,7 +194,7 @@ public struct SiteTable: Sendable {
 
     /// Whether the host is `domain` or `address` itself. piko answers there, so no service gets its TLS connections.
     public func isServerDomain(_ host: String) -> Bool {
-        HostValue.foldedName(of: host).map { $0 == domain || $0 == address } ?? false
+        HostValue.foldedName(of: host).map { $0 == domain || $0 == address?.host } ?? false
     }
 
     /// Whether a custom domain routes to the endpoint.

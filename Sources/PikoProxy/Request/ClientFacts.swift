@@ -15,6 +15,12 @@ extension ClientConnection: PolicyInput {
     package var lacksTLS: Bool { kind.isExternal && !isSecure && request.hasHead }
     package var client: ClientAddress { request.client }
 
+    /// A plain port without `trusted_proxies` cannot tell: it may be behind an ingress that the settings omit.
+    package var isKnownNotToBeProxy: Bool {
+        guard isSecure || !proxy.settings.trustedProxies.isEmpty, let address = peer.socket else { return false }
+        return !proxy.settings.trustedProxies.contains(address)
+    }
+
     /// The sender of the request, for checking it again after a revocation.
     package var principal: Principal {
         var principal = Principal(request.checked?.grant, from: request.client.verified, isConnected: true)
