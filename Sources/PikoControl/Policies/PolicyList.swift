@@ -36,7 +36,7 @@ extension ServerLoop {
             AccessPolicy(
                 configuration, check: access, gate: proxyGate, authenticator: authenticator, log: node.log.named("auth")
             ))
-        add(configuration.access.isEmpty ? nil : TokenRemovalPolicy(proxyGate, authenticator: authenticator))
+        add(TokenRemovalPolicy(configuration, gate: proxyGate, tokens: node.tokens, authenticator: authenticator))
         add(proxy.domains.isEmpty ? nil : HostAllowlistPolicy())
         add(OriginPolicy(allowed: proxy.allowedOrigins))
 

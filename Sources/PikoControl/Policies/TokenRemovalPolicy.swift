@@ -2,6 +2,7 @@
 // Removes piko's tokens and program logins from `Authorization`, so that no service gets them, even where `access`
 // requires no token. Any other value of that field is for the service.
 
+import PikoConfig
 import PikoCore
 import PikoProxy
 import PikoRuntime
@@ -11,10 +12,21 @@ import PikoTokens
 final class TokenRemovalPolicy: Policy {
     private let gate: TokenGate
     private let authenticator: (any SSOAuthenticator)?
+    private let tokens: NodeTokens
+    /// Without `access`, a client's second token is for the service, unless this server has signed it.
+    private let hasRules: Bool
     private var serviceFields = NonPikoCredentialCache()
 
-    init(_ gate: TokenGate, authenticator: (any SSOAuthenticator)?) {
+    init?(
+        _ configuration: ServerConfiguration, gate: TokenGate, tokens: NodeTokens,
+        authenticator: (any SSOAuthenticator)?
+    ) {
+        hasRules = !configuration.access.isEmpty
+        let hasKeys: Bool = configuration.authSections.contains { $0.auth.isEnabled }
+        guard hasRules || hasKeys || configuration.lacksAgentSecret else { return nil }
+
         self.gate = gate
+        self.tokens = tokens
         self.authenticator = authenticator
     }
 
@@ -23,6 +35,7 @@ final class TokenRemovalPolicy: Policy {
         guard let value = request.head.fields.value(of: .authorization), !request.isTCP, !request.endpoint.isEmpty,
             !request.edits.removesAuthorization
         else { return .pass }
+        guard hasRules else { return removeOwnToken(from: request) }
 
         // With several `Authorization` fields, remove all if any may hold a Piko credential: the service could read it.
         if request.head.fields.repeated(.authorization).contains(where: Self.looksLikePikoCredential) {
@@ -38,16 +51,22 @@ final class TokenRemovalPolicy: Policy {
             return .pass
         }
 
-        guard gate.tokens.areAsked else { return .pass }
+        guard gate.tokens.areAsked else { return removeOwnToken(from: request) }
         if let verdict = request.lookupResult(TokenGate.Verdict.self, of: self) {
             return apply(verdict, field: value, to: request)
         }
-        if serviceFields.contains(value, version: gate.tokens.version) { return .pass }
+        if serviceFields.contains(value, version: gate.tokens.version) { return removeOwnToken(from: request) }
         switch checkToken(in: value) {
         case .granted(let checked): return apply(.success(checked), field: value, to: request)
-        case .refused: return .pass
+        case .refused: return removeOwnToken(from: request)
         case .unverified(let token): return .wait(gate.makeVerificationLookup(for: token))
         }
+    }
+
+    /// An agent whose URL names a public endpoint sends such a token, and so does a client whose token has expired.
+    private func removeOwnToken(from request: any PolicyInput) -> PolicyDecision {
+        if tokens.hasSignedToken(in: request.head) { request.edits.removesAuthorization = true }
+        return .pass
     }
 
     /// Whether a field looks like a token or a login.
@@ -81,7 +100,9 @@ final class TokenRemovalPolicy: Policy {
         case .success(let checked): request.edits.removesAuthorization = checked.grant != nil
         // The token could not be verified at the moment, so it may be piko's and must not pass.
         case .failure(let fault) where fault.status == 503: return .refuse(ProxyError(fault))
-        case .failure: serviceFields.record(value)
+        case .failure:
+            serviceFields.record(value)
+            return removeOwnToken(from: request)
         }
         return .pass
     }
