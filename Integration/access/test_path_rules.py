@@ -222,3 +222,24 @@ def test_the_tenant_with_the_more_specific_pattern_owns_a_name(piko, tmp_path):
         for name in ("acme-corp-api", "acme-corp-api/login", "acme-CORP-api"):
             with pytest.raises(Refused, match="not permitted"):
                 serving(node, name, "x", ("x-piko-tenant-id", "acme"))
+
+
+def test_a_public_path_with_a_wildcard_skips_agents_that_declare_no_protocol(piko, tmp_path):
+    hooks = {"endpoints": ["*/hooks", "named/hooks"], "allow": ["everyone"]}
+    nodes = piko.servers(2, configured(piko, tmp_path, proxy=AUTH, access=[hooks, rule("open"), rule("*", "token")]))
+    reached = []
+
+    def record(conn, head):
+        reached.append(head.target)
+        conn.reply(200)
+
+    home = nodes[0]
+    with agent(home, "db", None, handler=record), agent(home, "named", None), agent(home, "open", None), agent(home, "web"):
+        piko.spread(home, "db", "named", "open", "web")
+        for node in nodes:
+            for headers in ([], [("Origin", "https://other.test")]):
+                refused = fetch(node.proxy, "db", "/hooks/anonymous", headers=headers)
+                assert refused.status == 403 and b"must name its endpoint" in refused.body
+            assert fetch(node.proxy, "db", "/hooks", headers=[("Authorization", f"Bearer {token()}")]).status == 200
+            assert [fetch(node.proxy, name, "/hooks").body for name in ("named", "open", "web")] == [b"/hooks"] * 3
+    assert reached == [b"/hooks"] * 2

@@ -18,6 +18,8 @@ struct EndpointRules: Sendable {
         let path: String
         let place: RelationToRoute
         let rule: AccessRules.Rule
+        /// Whether the pattern has no wildcard.
+        let namesEndpoint: Bool
     }
 
     /// The rule that applies to a request.
@@ -29,6 +31,8 @@ struct EndpointRules: Sendable {
         var isOpenPath = false
         /// If `isOpenPath` is set: the rule that would apply if the public path rule did not exist.
         var enclosing: AccessRules.Rule?
+        /// Whether only a wildcard such as `*/hooks` opens the path. It says nothing about the endpoint's protocol.
+        var isOpenedByWildcard = false
     }
 
     /// The path of the route, such as "api"; empty for a whole endpoint.
@@ -66,7 +70,7 @@ struct EndpointRules: Sendable {
             }
 
             let place = self.relationToRoute(of: scope)
-            paths.append(PathRule(path: scope.part, place: place, rule: rule))
+            paths.append(PathRule(path: scope.part, place: place, rule: rule, namesEndpoint: scope.endpoints.isExact))
             pathLength = max(pathLength, scope.part.utf8.count + 1)
             if case .inside = place, !rule.admitsEveryNetwork, rule.admitsEveryone, scope.endpoints.isExact {
                 pathGuards = rule.intersection(pathGuards)
@@ -90,9 +94,13 @@ struct EndpointRules: Sendable {
         var earlier: AccessRules.Rule?
         var opening: AccessRules.Rule?
         var deciding = whole
+        var isNamed = false
 
         for entry in paths {
             let isOpen = entry.rule.admitsEveryone
+            if isOpen, entry.namesEndpoint, certainlyApplies(entry, to: path, ownsHost: ownsHost) {
+                isNamed = isNamed || opening == nil || entry.rule.admitsAll
+            }
             if opening != nil, isOpen { continue }
             guard certainlyApplies(entry, to: path, ownsHost: ownsHost) else {
                 if !entry.rule.admitsAll, mayApply(entry, to: path, ownsHost: ownsHost) {
@@ -108,7 +116,8 @@ struct EndpointRules: Sendable {
         }
 
         guard let opening else { return RuleMatch(rule: deciding?.intersection(earlier)) }
-        return RuleMatch(rule: opening, isOpenPath: true, enclosing: deciding?.intersection(earlier))
+        return RuleMatch(
+            rule: opening, isOpenPath: true, enclosing: deciding?.intersection(earlier), isOpenedByWildcard: !isNamed)
     }
 
     /// Finds the rule for a TCP, TLS or UDP client. Such a client has no path, so a public path gives it no access. A

@@ -76,6 +76,8 @@ public struct ResolvedRequest: Sendable {
 
     /// Prevents an HTTP request from being routed to the tunnel of a TCP service.
     public mutating func excludeTCPServices(_ reason: TunnelFilter.TCPExclusionReason) {
-        if speaks == .http { filter = TunnelFilter(httpOnly: reason) }
+        guard speaks == .http else { return }
+        let isStrict: Bool = filter.isStrict || reason == .rule && ruling.isOpenedByWildcard
+        filter = TunnelFilter(httpOnly: reason, isStrict: isStrict)
     }
 }

@@ -13,7 +13,7 @@ public struct TunnelFilter: Equatable, Sendable {
 
     /// The client's protocol.
     let speaks: ServiceProtocol
-    /// If true, TCP clients do not get the tunnels of agents that declare no protocol.
+    /// If true, clients do not get the tunnels of agents that declare no protocol.
     let isStrict: Bool
     /// If set, HTTP requests do not get the tunnels of TCP services, for this reason.
     private var exclusion: TCPExclusionReason?
@@ -25,8 +25,8 @@ public struct TunnelFilter: Equatable, Sendable {
         self.isStrict = isStrict
     }
 
-    init(httpOnly reason: TCPExclusionReason) {
-        self.init(.http)
+    init(httpOnly reason: TCPExclusionReason, isStrict: Bool = false) {
+        self.init(.http, isStrict: isStrict)
         exclusion = reason
     }
 
@@ -35,7 +35,7 @@ public struct TunnelFilter: Equatable, Sendable {
     /// - Parameter service: nil if the agent declared no protocol.
     func admits(_ service: ServiceProtocol?) -> Bool {
         switch speaks {
-        case .http: service == nil || service == .http || exclusion == nil && service?.isTCP == true
+        case .http: service == nil && !isStrict || service == .http || exclusion == nil && service?.isTCP == true
         case .tcp, .tls: service?.isTCP ?? !isStrict
         case .udp, .network: service == speaks
         }

@@ -91,6 +91,9 @@ public struct UpstreamTable: Sendable {
     public func protocolMismatch(of endpoint: String, filter: TunnelFilter) -> ProxyError? {
         let all = count(endpoint: endpoint)
         guard all > 0, count(endpoint: endpoint, filter: filter) == 0 else { return nil }
+        if filter.speaks == .http, count(endpoint: endpoint, filter: TunnelFilter(httpOnly: .rule)) > 0 {
+            return .undeclaredProtocol
+        }
         if count(endpoint: endpoint, filter: TunnelFilter(.network)) == all { return .onlyNetwork }
         return count(endpoint: endpoint, filter: TunnelFilter(.udp)) == all ? .onlyUDP : filter.mismatchError
     }

@@ -45,6 +45,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case onlyUDP
         /// An open path or a preflight request would lead to a TCP service.
         case onlyTCP
+        /// A public path with a wildcard would lead to an agent that may serve TCP.
+        case undeclaredProtocol
         /// A request for a service that ends TLS itself, on a connection that does not lead to it. Browsers use an
         /// HTTP/2 connection for all names of its certificate.
         case passesTLS
@@ -210,6 +212,7 @@ extension ProxyError {
     public static let foreignOrigin = ProxyError(.foreignOrigin, source: .client)
     public static let notTCP = ProxyError(.notTCP, source: .client)
     public static let onlyTCP = ProxyError(.onlyTCP, source: .client)
+    public static let undeclaredProtocol = ProxyError(.undeclaredProtocol, source: .client)
     public static let onlyUDP = ProxyError(.onlyUDP, source: .client)
     public static let notUDP = ProxyError(.notUDP, source: .client)
     public static let passesTLS = ProxyError(.passesTLS, source: .client)
@@ -272,7 +275,7 @@ extension ProxyError {
         case .missingEndpoint, .outsideBasePath, .portForClients: 400
         case .unauthorized: tokenFault?.status ?? 401
         case .foreignOrigin, .notTCP, .notUDP, .onlyUDP, .onlyTCP, .refusedByPolicy: 403
-        case .disabled, .notListed, .notNetwork, .onlyNetwork, .anonymous: 403
+        case .disabled, .notListed, .notNetwork, .onlyNetwork, .anonymous, .undeclaredProtocol: 403
         case .notFound: 404
         case .clientTimeout: 408
         case .agentGone: 410
@@ -319,6 +322,7 @@ extension ProxyError {
         case .notTCP: "endpoint serves HTTP, not TCP"
         case .notUDP: "endpoint does not serve UDP"
         case .onlyTCP: "endpoint serves TCP, not HTTP"
+        case .undeclaredProtocol: "the agent declares no protocol, so a public path must name its endpoint"
         case .onlyUDP: "endpoint serves UDP only"
         case .passesTLS: "this endpoint needs a TLS connection of its own"
         case .agentGone: "the agent of this connection has ended"
