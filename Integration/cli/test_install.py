@@ -14,6 +14,7 @@ from harness.systemd import Machine
 from harness.tokens import SECRET, token
 from harness.usage import eventually
 from peer.client import fetch
+from peer.link import Link
 from peer.service import Service, reply
 
 pytestmark = [
@@ -370,3 +371,36 @@ def test_a_unit_without_a_configuration_names_the_command_that_writes_it(tmp_pat
     done = Machine(tmp_path).piko(*re.search("ExecStart=piko (.*)", text)[1].split(), INVOCATION_ID="1")
     assert done.stderr.endswith(f"does not exist: run 'piko {command}' first\n")
     assert f"RestartPreventExitStatus={done.returncode}\n" in text and "Assert" not in text
+
+
+def test_a_moved_device_sends_its_new_key_only_to_the_new_server(machine, node, service, piko, tmp_path):
+    def record(conn, head):
+        received.append(head.raw)
+        conn.reply(401)
+
+    received = []
+    (tmp_path / "old").write_text(piko.run("token", "--device", "device-*", "--hmac-secret-key", SECRET[::-1]).out)
+    with Service(record) as old:
+        assert "has no tunnel" in install(machine, f"http://{old.addr}", "device-*", service, "old").stderr
+        # Long enough for a retry of the previous process.
+        before = len(received)
+        name = connected(install(machine, node.upstream_url, "device-*", service, "key", RELOAD_SECONDS="6"))
+    assert len(received) > before and all((tmp_path / "old").read_bytes().strip() in head for head in received)
+    assert fetch(node.proxy, name).body == b"hello"
+
+
+def test_a_moved_device_keeps_its_name_through_a_reload_and_a_restart(machine, node, service):
+    name = connected(install(machine, node.upstream_url, "device-*", service, "key"))
+    with Link(node.upstream) as link:
+        assert connected(install(machine, f"http://{link.addr}", "device-*", service, "key", "--connect.resume", "0")) == name
+        kept = {file.name for file in (machine.files / "agent-device.files").iterdir() if not file.is_symlink()}
+        assert kept == {f"connect.token_file{end}" for end in ("", ".device", ".device-copy")}
+
+        # The process has started with the interim file, and the configuration now names the usual one.
+        os.kill(int((machine.root / "piko-agent@device.pid").read_text()), signal.SIGHUP)
+        eventually(lambda: "configuration read again" in (machine.root / "journal").read_text())
+        tunnels = node.log.count("upstream connected")
+        link.drop()
+        eventually(lambda: node.log.count("upstream connected") > tunnels)
+        eventually(lambda: fetch(node.proxy, name).status == 200)
+        assert connected(install(machine, f"http://{link.addr}", "device-*", service, "key")) == name

@@ -11,9 +11,7 @@ struct InstalledDeviceIdentityFiles {
     /// The folder with the service's copies of files.
     let folder: String
 
-    private static let tokenName = "connect.token_file"
-
-    var tokenFile: String { "\(folder)/\(Self.tokenName)" }
+    var tokenFile: String { "\(folder)/\(DeviceIdentityFile.installedName)" }
 
     var files: [String] {
         // The folder does not exist before the first installation.

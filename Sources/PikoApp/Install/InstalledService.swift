@@ -90,15 +90,15 @@ struct InstalledService {
             return setting.with([copy])
         }
 
-        // A device finds its identity by the name of its token file.
         var interim: InterimTokenFile?
-        if !writesFiles, device.identityFiles.isEmpty, sources.contains(where: { $0.to == device.tokenFile }) {
+        if sources.contains(where: { $0.to == device.tokenFile }) {
             interim = InterimTokenFile(for: self, files: device, new: try? YAMLNode.read(configuration))
         }
 
         if !sources.isEmpty { try run(["install", "-d", "-g", "piko", "-m", writesFiles ? "770" : "750", copies]) }
         for (from, to) in sources {
-            try run(["install", "-g", "piko", "-m", "640", from, interim?.applied(to: to) ?? to])
+            let path = to == device.tokenFile ? interim?.path ?? to : to
+            try run(["install", "-g", "piko", "-m", "640", from, path])
         }
         let text =
             switch origin {

@@ -2,6 +2,7 @@
 // Keeps a new token from the previous process of a service whose URL or pin `install` changes. Main thread, as root.
 
 import PikoCore
+import PikoDevices
 import PikoEngine
 
 /// A process reads its token file at each dial, but its URL and pin only at the start. So the previous process would
@@ -11,22 +12,23 @@ import PikoEngine
 struct InterimTokenFile {
     private let files: InstalledDeviceIdentityFiles
     private let configurationFile: String
-    private let path: String
+    let path: String
 
     /// Waits for process $1, and then moves the token from $2 to $3, unless the configuration $4 no longer names $2.
     /// It ignores SIGTERM, so that it finishes before a reboot. The lock on folder $5 serializes two runs.
+    /// A device can write to that folder, so no step follows a symlink.
     private static let script: String = """
         trap '' TERM
         while [ "$1" != 0 ] && kill -0 "$1" 2>/dev/null; do sleep 1; done
         [ -d "$5" ] && exec 9<"$5" || exit 0
         flock 9 || exit
-        if grep -qF "$2" "$4" && [ ! -L "$2" ]; then install -g piko -m 640 "$2" "$3" || exit; fi
-        ln -sf "$3" "$2"
+        if grep -qF "$2" "$4" && [ ! -L "$2" ]; then ln -fT "$2" "$3" || exit; fi
+        ln -sfT "$3" "$2"
         """
 
     /// Returns nil if the URL and the pin stay, and no earlier change can be pending.
     init?(for service: InstalledService, files: InstalledDeviceIdentityFiles, new: YAMLNode?) {
-        let prefix: String = "\(files.folder)/interim-token-"
+        let prefix: String = "\(files.folder)/\(DeviceIdentityFile.interimPrefix)"
         let isMoved: Bool = ["connect.url", "connect.tls.pin"].contains {
             service.storedText(at: $0) != new?.value(at: $0)?.text ?? ""
         }
@@ -39,7 +41,7 @@ struct InterimTokenFile {
         path = "\(prefix)\(WallTime.now.unixMicroseconds)"
     }
 
-    /// Returns a path or a configuration with the interim file instead of the usual one.
+    /// Returns a configuration with the interim file instead of the usual one.
     func applied(to text: String) -> String { text.replacing(files.tokenFile, with: path) }
 
     /// Leaves the move to systemd, because `install` may end before `process`. If that fails, the interim file works.

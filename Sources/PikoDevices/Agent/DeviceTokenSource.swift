@@ -33,7 +33,9 @@ struct DeviceIdentity: AgentCredential, Equatable {
     func applied(to configuration: AgentConfiguration) -> AgentConfiguration {
         var configuration = configuration
         configuration.listeners = configuration.listeners.map(applied(to:))
-        guard configuration.connect.tokenFile == file else { return configuration }
+        guard DeviceIdentityFile.owner(forTokenFile: configuration.connect.tokenFile) == file else {
+            return configuration
+        }
         if let token {
             configuration.connect.token = token
             configuration.connect.tokenFile = ""
@@ -150,7 +152,7 @@ final class DeviceTokenSource: CredentialSource {
     private var nextRequest: Deadline = .distantPast
     private var reported: Set<String> = []
 
-    private var file: String { configuration.connect.tokenFile }
+    private var file: String { DeviceIdentityFile.owner(forTokenFile: configuration.connect.tokenFile) }
     private var storage: DeviceIdentityStorage { DeviceIdentityStorage(file: file) }
     private var hasDeviceID: Bool { !configuration.connect.deviceID.isEmpty }
 
@@ -279,7 +281,8 @@ final class DeviceTokenSource: CredentialSource {
     /// Reads `connect.token_file` again, in case the operator has replaced it. While the file is unreadable, its last
     /// content stays in use.
     private func reloadConfiguredTokenFile() {
-        guard let text = try? TokenFile.read(file, otherwise: ""), text != operatorToken else { return }
+        let path = configuration.connect.tokenFile
+        guard let text = try? TokenFile.read(path, otherwise: ""), text != operatorToken else { return }
         do throws(DialFailure) {
             try TokenFile.check(text, names: configuration.connect.tokenPins, or: configuration.connect.unpinnedURL)
         } catch {

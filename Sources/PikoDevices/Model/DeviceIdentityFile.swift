@@ -31,8 +31,19 @@ package struct DeviceIdentityFile: Equatable, Sendable {
     /// A digest of the hardware that wrote the file. Only the backup copy has it.
     var machine = ""
 
+    /// The name of the token file of an installed service.
+    package static let installedName: String = "connect.token_file"
+    /// How the file begins that has the token instead, while `install` moves the service.
+    package static let interimPrefix: String = "interim-token-"
+
+    /// The token file that a device's identity belongs to. It stays the same during a move.
+    static func owner(forTokenFile file: String) -> String {
+        let start: String.Index = file.lastIndex(of: "/").map(file.index(after:)) ?? file.startIndex
+        return file[start...].hasPrefix(interimPrefix) ? String(file[..<start]) + installedName : file
+    }
+
     /// The path of the device file, given that of `connect.token_file`.
-    package static func path(beside file: String) -> String { "\(file).device" }
+    package static func path(beside file: String) -> String { "\(owner(forTokenFile: file)).device" }
 
     /// The path of the backup copy. A backup is needed because an A/B update may roll back to version 0.1.0, which
     /// deletes the device file.
