@@ -404,3 +404,13 @@ def test_a_moved_device_keeps_its_name_through_a_reload_and_a_restart(machine, n
         eventually(lambda: node.log.count("upstream connected") > tunnels)
         eventually(lambda: fetch(node.proxy, name).status == 200)
         assert connected(install(machine, f"http://{link.addr}", "device-*", service, "key")) == name
+
+
+def test_the_job_that_moves_a_token_has_a_description_of_one_line(machine, node, service):
+    (machine.root / "bin/systemd-run").write_text('#!/bin/sh\nprintf "%s\\0" "$@" >"$MACHINE/job"\n')
+    (machine.root / "bin/systemd-run").chmod(0o755)
+    connected(install(machine, node.upstream_url, "web", service, "token"))
+    assert not (machine.root / "job").exists()
+    connected(install(machine, node.upstream_url.replace("127.0.0.1", "localhost"), "web", service, "token"))
+    words = (machine.root / "job").read_text().split("\0")
+    assert any(re.fullmatch("--description=.+", word) for word in words[:words.index("sh")])

@@ -46,7 +46,9 @@ struct InterimTokenFile {
 
     /// Leaves the move to systemd, because `install` may end before `process`. If that fails, the interim file works.
     func scheduleMove(after process: Int) {
-        _ = SystemCommand.runCapturingOutput(["systemd-run", "--quiet", "--no-block"] + command(after: process))
+        // The default description is the script, whose line breaks make the job's unit unreadable.
+        let job: [String] = ["systemd-run", "--quiet", "--no-block", "--description=Move the new token of piko"]
+        _ = SystemCommand.runCapturingOutput(job + command(after: process))
     }
 
     /// Returns whether the token has its usual name.
