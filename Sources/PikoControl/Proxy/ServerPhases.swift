@@ -60,6 +60,7 @@ final class ServerPhases: RequestPhases {
         if opensTunnel(head, client) { return .tunnel }
         if head.traits.method == .connect { return .nowhere(.unsupportedMethod) }
         if site.endpoint.isEmpty { return .nowhere(site.isNamed ? .noUpstreams : .missingEndpoint) }
+        if head.traits.comesFromService, RequestLoop.isEndless(head) { return .nowhere(.loop) }
         if node?.sites.usesTLSPassthrough(to: site.endpoint, isServed: isServed) == true { return .nowhere(.passesTLS) }
         if isOfAgent(head), !isServed(site.endpoint) { return .nowhere(.portForClients) }
         return .site
@@ -216,6 +217,7 @@ final class ServerPhases: RequestPhases {
             rewrite.host = client.request.resolution.site.hostForService
         }
         rewrite.marksForward = true
+        rewrite.marksReturn = client.request.traits.comesFromService
         rewrite.marksHTTP1 = client.request.traits.isGRPC && !client.isUntimed
         rewrite.requestID = client.request.id
         // A tunnel stream carries one request. With this header the agent ends the stream together with the response.

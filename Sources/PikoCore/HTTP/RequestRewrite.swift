@@ -30,6 +30,8 @@ public struct RequestRewrite {
     public var host: String?
     /// Adds `x-piko-forward: true`. The same field in the request is always removed.
     public var marksForward = false
+    /// Adds `CDN-Loop: piko`, which `RequestLoop` counts.
+    public var marksReturn = false
     /// Adds `x-piko-http1: 1`. The same field in the request is always removed.
     public var marksHTTP1 = false
     /// Written as `x-request-id`, instead of the request's own. Empty keeps the request's own.
@@ -210,6 +212,7 @@ extension RequestHead {
             writer.field("X-Forwarded-Host", host)
         }
         if rewrite.marksForward { writer.append("x-piko-forward: true\r\n") }
+        if rewrite.marksReturn { writer.append("CDN-Loop: piko\r\n") }
         if rewrite.marksHTTP1 { writer.append("x-piko-http1: 1\r\n") }
         if !rewrite.requestID.isEmpty {
             writer.append("x-request-id: ")

@@ -97,6 +97,10 @@ extension Message {
             504, "upstream timeout: the agent did not connect to its service in time",
             "The agent's TCP connection to the service timed out.",
             fix: "Check the service's address, and the firewall in front of it."),
+        .response(
+            508, "request loop: the address of the service leads back to piko",
+            "The request has passed an agent ten times.",
+            fix: "Give the listener the service's own address, not the server's port or the endpoint's public name."),
     ]
 
     /// Limits

@@ -68,6 +68,8 @@ public struct ProxyError: Error, Equatable, Hashable, Sendable {
         case notNetwork, onlyNetwork
         /// A network listener needs a token or a login, and the access rule asks for neither.
         case anonymous
+        /// The address of a service leads back to its endpoint.
+        case loop
     }
 
     /// Who caused the error, for the counters and the log.
@@ -225,6 +227,7 @@ extension ProxyError {
     public static let notNetwork = ProxyError(.notNetwork, source: .client)
     public static let onlyNetwork = ProxyError(.onlyNetwork, source: .client)
     public static let anonymous = ProxyError(.anonymous, source: .client)
+    public static let loop = ProxyError(.loop, source: .upstream)
     public static let notListed = ProxyError(.notListed, source: .client)
 
     public static func notListed(because cause: Cause) -> ProxyError {
@@ -286,6 +289,7 @@ extension ProxyError {
         case .noUpstreams, .unreachable, .badResponse: 502
         case .overloaded, .tooManyConnections, .draining: 503
         case .timeout: 504
+        case .loop: 508
         }
     }
 
@@ -334,6 +338,7 @@ extension ProxyError {
         case .anonymous: "a network endpoint needs an access rule with a token or a login"
         case .disabled: "disabled by its owner"
         case .notListed: "not in the agent's allow list"
+        case .loop: "request loop: the address of the service leads back to piko"
         case .portForClients: "this port is for clients, not for agents"
         }
     }
