@@ -55,6 +55,8 @@ struct cuv_tls_context {
 /// Adds a reference.
 void cuv_tls_context_hold(cuv_tls_context *context);
 
+/// Opens a PEM file in UTF-8, or in UTF-16 with a byte-order mark, as PowerShell writes it. Returns NULL if it cannot.
+struct bio_st *cuv_tls_open_pem(const char *path);
 /// Reads all certificates of a text in PEM form. Contexts share those of authorities. Returns NULL with OpenSSL's error
 /// if there is none, or if one is broken. Defined in tls_pem.c, like the next function.
 struct stack_st_X509 *cuv_tls_read_certificates(struct bio_st *file);

@@ -11,6 +11,27 @@
 
 #include "tls_context.h"
 
+BIO *cuv_tls_open_pem(const char *path) {
+    BIO *file = BIO_new_file(path, "r");
+    unsigned char pair[2];
+    bool has_pair = file && BIO_read(file, pair, 2) == 2;
+    bool is_big_endian = has_pair && memcmp(pair, "\xFE\xFF", 2) == 0;
+    if (!is_big_endian && !(has_pair && memcmp(pair, "\xFF\xFE", 2) == 0)) {
+        if (file) (void)BIO_reset(file);
+        return file;
+    }
+
+    // PEM is ASCII. Other characters are in comments, or are the marks of files that were concatenated.
+    BIO *text = BIO_new(BIO_s_mem());
+    if (text) BIO_set_mem_eof_return(text, 0);
+    while (text && BIO_read(file, pair, 2) == 2) {
+        unsigned char low = pair[is_big_endian], high = pair[!is_big_endian];
+        if (high == 0 && low < 0x80) BIO_write(text, &low, 1);
+    }
+    BIO_free(file);
+    return text;
+}
+
 // MARK: Certificates
 
 enum { ISSUERS = 16 };   // size of the cache of CA certificates

@@ -24,7 +24,8 @@ struct SelfSignedKey {
             throw CommandExit.failure("\(paths.certificate) exists without \(paths.key); add the key, or move it away")
         }
 
-        let stored: String? = hasKey ? FileSystem.readLeadingText(of: paths.key) ?? "" : nil
+        let bytes: [UInt8] = FileSystem.contentsIfReadable(of: paths.key) ?? []
+        let stored: String? = hasKey ? TextFileDecoding.decode(bytes) ?? String(decoding: bytes, as: UTF8.self) : nil
         let key: CertificateKey = stored.map(CertificateKey.init) ?? .random()
         // A CA bundle finds certificates by their subject, so those of two servers must differ.
         guard let certificate = key.makeCertificate(for: host, subject: "piko \(TokenID.random())") else {
