@@ -246,6 +246,7 @@ def test_ctrl_c_belongs_to_the_command(forward: list) -> None:
         "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])\n"
         "print('started')\n"
         "signal.sigwait([signal.SIGINT])\n"
+        "assert not signal.sigtimedwait([signal.SIGINT], 0.5), 'a second signal'\n"
         "word = input('interrupted: ')\n"
         "print(word, ask())\n"
     )
@@ -258,19 +259,36 @@ def test_ctrl_c_belongs_to_the_command(forward: list) -> None:
         assert job.wait() == 0 and job.output.endswith(b"again hello\r\n")
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_to_stop_reaches_the_command_which_can_still_connect(forward: list, number: signal.Signals) -> None:
+@pytest.mark.parametrize("number", [
+    signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGWINCH])
+def test_a_signal_of_a_supervisor_reaches_the_command_which_can_still_connect(forward: list, number: signal.Signals) -> None:
     script = CLIENT + (
         "import signal\n"
         f"signal.pthread_sigmask(signal.SIG_BLOCK, [{int(number)}])\n"
         "print('started', flush=True)\n"
-        f"signal.sigwait([{int(number)}])\n"
+        f"assert signal.sigtimedwait([{int(number)}], {PATIENCE})\n"
         "print(ask())\n"
         "sys.exit(3)\n"
     )
     with started(*forward, "raw", "--", sys.executable, "-c", script) as process:
         process.send_signal(number)
         assert process.stdout.read() == "hello\n" and process.wait(PATIENCE) == 3
+
+
+@pytest.mark.namespaces
+def test_as_process_1_the_forward_reaps_orphans(forward: list) -> None:
+    script = (
+        "import os, subprocess, sys, time\n"
+        "orphans = [subprocess.check_output('sleep 0.1 & echo $!', shell=True, text=True).strip() for _ in range(5)]\n"
+        f"end = time.monotonic() + {PATIENCE / 2}\n"
+        "while any(os.path.exists(f'/proc/{pid}') for pid in orphans):\n"
+        "    assert time.monotonic() < end, 'zombies'\n"
+        "    time.sleep(0.02)\n"
+        "sys.exit(3 if os.getppid() == 1 else 4)\n"
+    )
+    container = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
+    done = run(*container, *forward, "raw", "--", sys.executable, "-c", script)
+    assert done.returncode == 3, done.stderr
 
 
 def ignored(status: str) -> set[int]:

@@ -18,6 +18,9 @@ public final class SignalWatch {
         if raw == nil { throw EngineError(code: error) }
     }
 
+    /// Whether `onSignal` is running for a signal that the kernel has sent, as for a terminal's Ctrl-C.
+    public var isFromKernel: Bool { raw.map { cuv_signal_is_from_kernel($0) } ?? false }
+
     /// Stops watching.
     public func cancel() {
         if let raw { cuv_signal_free(raw) }

@@ -82,6 +82,8 @@ typedef struct cuv_signal {
     cuv_loop *loop;
     int number;
     _Atomic int pending;   // libuv merges wake-ups, but a second signal must count
+    _Atomic int pending_from_kernel;
+    bool is_from_kernel;
     void (*on_signal)(void *ctx, int number);
     void *ctx;
 } signal_watcher;
@@ -90,13 +92,23 @@ enum { MAX_WATCHERS = 16 };
 static signal_watcher *_Atomic watchers[MAX_WATCHERS];
 static _Atomic int running_handlers;
 
-static void handle_signal(int number) {
+static bool is_sent_by_kernel(const siginfo_t *info) {
+#ifdef SI_KERNEL
+    return info->si_code == SI_KERNEL;   // a sender outside the PID namespace has no si_pid either
+#else
+    return info->si_pid == 0;
+#endif
+}
+
+static void handle_signal(int number, siginfo_t *info, void *context) {
+    (void)context;
     int saved_errno = errno;
     running_handlers++;
     for (int i = 0; i < MAX_WATCHERS; i++) {
         signal_watcher *signal = watchers[i];
         if (!signal || signal->number != number) continue;
-        signal->pending++;
+        if (is_sent_by_kernel(info)) signal->pending_from_kernel++;
+        else signal->pending++;
         uv_async_send(&signal->handle);
     }
     running_handlers--;
@@ -110,11 +122,19 @@ static bool replace_watcher(signal_watcher *old, signal_watcher *new) {
     return false;
 }
 
-static void on_signal_delivered(uv_async_t *handle) {
-    signal_watcher *signal = handle->data;
-    for (int count = atomic_exchange(&signal->pending, 0); count > 0 && !uv_is_closing((uv_handle_t *)handle); count--)
+static void deliver(signal_watcher *signal, int count, bool is_from_kernel) {
+    signal->is_from_kernel = is_from_kernel;
+    for (; count > 0 && !uv_is_closing((uv_handle_t *)&signal->handle); count--)
         signal->on_signal(signal->ctx, signal->number);
 }
+
+static void on_signal_delivered(uv_async_t *handle) {
+    signal_watcher *signal = handle->data;
+    deliver(signal, atomic_exchange(&signal->pending_from_kernel, 0), true);
+    deliver(signal, atomic_exchange(&signal->pending, 0), false);
+}
+
+bool cuv_signal_is_from_kernel(const cuv_signal *signal) { return signal->is_from_kernel; }
 
 static void on_closed(uv_handle_t *handle) {
     signal_watcher *signal = handle->data;
@@ -141,7 +161,7 @@ cuv_signal *cuv_signal_watch(
 
     signal->handle.data = signal;
     loop->signals++;
-    struct sigaction action = {.sa_handler = handle_signal, .sa_flags = SA_RESTART};
+    struct sigaction action = {.sa_sigaction = handle_signal, .sa_flags = SA_RESTART | SA_SIGINFO};
     sigfillset(&action.sa_mask);
     if (!replace_watcher(NULL, signal)) *error = CUV_E_LIMIT;
     else if (sigaction(number, &action, NULL) < 0) *error = -errno;

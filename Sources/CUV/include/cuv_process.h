@@ -49,7 +49,7 @@ bool cuv_process_limits(uint64_t *memory, uint32_t *processors);
 
 /// The signal numbers of this operating system.
 extern const struct cuv_signal_numbers {
-    int32_t hang_up, interrupt, quit, terminate, kill, child_ended;
+    int32_t hang_up, interrupt, quit, terminate, kill, child_ended, user1, user2, alarm, window_changed;
 } cuv_signals;
 
 bool cuv_signal_is_ignored(int number);
@@ -86,6 +86,8 @@ enum { CUV_CHILD_UNKNOWN = -1, CUV_CHILD_RUNNING = -2 };
 /// Reaps a child. Returns its exit status, 128 plus the number of the signal that ended it, CUV_CHILD_RUNNING, or
 /// CUV_CHILD_UNKNOWN if other code has reaped it.
 int32_t cuv_child_reap(int32_t process, bool waits);
+/// Reaps all children that have ended, as process 1 must. Returns the status of `process`, or CUV_CHILD_RUNNING.
+int32_t cuv_child_reap_all(int32_t process);
 
 // Other processes. Each function can block. Nothing is collected for a process that has ended or is hidden.
 

@@ -101,6 +101,8 @@ int32_t cuv_child_start(
     return result;
 }
 
+static int32_t exit_status(int status) { return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status); }
+
 int32_t cuv_child_reap(int32_t process, bool waits) {
     int status = 0;
     pid_t ended;
@@ -109,5 +111,14 @@ int32_t cuv_child_reap(int32_t process, bool waits) {
 
     if (ended < 0) return CUV_CHILD_UNKNOWN;
     if (ended != process) return CUV_CHILD_RUNNING;
-    return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
+    return exit_status(status);
+}
+
+int32_t cuv_child_reap_all(int32_t process) {
+    int32_t result = CUV_CHILD_RUNNING;
+    int status = 0;
+    for (pid_t ended; (ended = waitpid(-1, &status, WNOHANG)) > 0;) {
+        if (ended == process) result = exit_status(status);
+    }
+    return result;
 }

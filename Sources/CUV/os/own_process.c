@@ -81,7 +81,7 @@ uint64_t cuv_process_max_descriptors(void) {
 
 const struct cuv_signal_numbers cuv_signals = {
     .hang_up = SIGHUP, .interrupt = SIGINT, .quit = SIGQUIT, .terminate = SIGTERM, .kill = SIGKILL,
-    .child_ended = SIGCHLD};
+    .child_ended = SIGCHLD, .user1 = SIGUSR1, .user2 = SIGUSR2, .alarm = SIGALRM, .window_changed = SIGWINCH};
 
 bool cuv_signal_is_ignored(int number) {
     struct sigaction action;

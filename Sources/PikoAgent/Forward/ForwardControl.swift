@@ -18,6 +18,9 @@ final class ForwardControl: EndingControl {
     /// The command's process; nil unless it is running.
     private var child: ChildProcess?
 
+    /// The signals that only the command acts on.
+    private static let commandSignals: [ProcessSignal] = [.user1, .user2, .alarm, .windowChanged]
+
     init(
         loop: EventLoop, loops: LoopGroup<ForwardLoop>, configuration: ForwardConfiguration, shared: ForwardSharedState
     )
@@ -46,7 +49,7 @@ final class ForwardControl: EndingControl {
     private var watchedSignals: [ProcessSignal] {
         let hasCommand = configuration.command != nil
         var ending: [ProcessSignal] = [.terminate, .interrupt]
-        if hasCommand { ending.append(.quit) }
+        if hasCommand { ending += [.quit] + Self.commandSignals }
         if configuration.isAttached { ending.append(.hangUp) }
 
         var watched = ending.filter { !$0.isIgnored }
@@ -60,10 +63,12 @@ final class ForwardControl: EndingControl {
         if signal == .childEnded { return reapChild() }
 
         if let child {
-            // Forward only SIGTERM and SIGHUP. The terminal sends SIGINT and SIGQUIT to the child itself.
-            if signal == .terminate || signal == .hangUp { child.signal(signal) }
+            // A terminal sends these to the whole process group, so the command has got them already.
+            let isFromTerminal = [.interrupt, .quit, .windowChanged].contains(signal) && signals?.isFromKernel == true
+            if !isFromTerminal { child.signal(signal) }
             return
         }
+        if Self.commandSignals.contains(signal) { return }
 
         if configuration.command != nil { shared.setExitStatus(128 + signal.number) }
         switch signal {
@@ -104,7 +109,7 @@ final class ForwardControl: EndingControl {
     }
 
     private func reapChild() {
-        guard let status = child?.collect() else { return }
+        guard let status = child?.collectWithOrphans() else { return }
         child = nil
         shared.setExitStatus(status)
         shared.mainThread.signalled()

@@ -112,4 +112,10 @@ public struct ChildProcess: Sendable {
         let status = cuv_child_reap(id, waiting)
         return status == Int32(CUV_CHILD_RUNNING) ? nil : status
     }
+
+    /// Like `collect`, but also reaps all other children: process 1 inherits the orphans of its container.
+    public func collectWithOrphans() -> Int32? {
+        let status: Int32 = cuv_child_reap_all(id)
+        return status == Int32(CUV_CHILD_RUNNING) ? nil : status
+    }
 }

@@ -4,7 +4,7 @@
 internal import CUV
 
 public enum ProcessSignal: Sendable {
-    case hangUp, interrupt, quit, terminate, kill, childEnded
+    case hangUp, interrupt, quit, terminate, kill, childEnded, user1, user2, alarm, windowChanged
 
     public var number: Int32 {
         switch self {
@@ -14,6 +14,10 @@ public enum ProcessSignal: Sendable {
         case .terminate: cuv_signals.terminate
         case .kill: cuv_signals.kill
         case .childEnded: cuv_signals.child_ended
+        case .user1: cuv_signals.user1
+        case .user2: cuv_signals.user2
+        case .alarm: cuv_signals.alarm
+        case .windowChanged: cuv_signals.window_changed
         }
     }
 

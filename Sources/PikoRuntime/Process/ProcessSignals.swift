@@ -27,6 +27,9 @@ package final class ProcessSignals: EndingControl {
         Self.hearHangups()
     }
 
+    /// Whether `onSignal` is running for a signal that the kernel has sent, as for a terminal's Ctrl-C.
+    package var isFromKernel: Bool { watches.contains(where: \.isFromKernel) }
+
     /// Holds SIGHUP back until a loop watches for it: it would end a process that is still starting. A reload that is
     /// requested meanwhile follows. Call it before there are other threads.
     static func holdHangups() {
