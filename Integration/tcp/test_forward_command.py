@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import pathlib
+import shlex
 import signal
 import subprocess
 import sys
@@ -67,6 +68,37 @@ def test_the_command_gets_a_free_port_in_variables_and_arguments(forward: list) 
     assert {seen[name] for name in ("PGHOST", "PGHOSTADDR", "MYSQL_HOST", "PIKO_HOST")} == {"127.0.0.1"}
     assert seen["PGPORT"] == seen["MYSQL_TCP_PORT"] == port
     assert not listening(f"127.0.0.1:{port}")
+
+
+def test_variables_of_a_shell_and_doubled_braces_are_no_placeholders(forward: list) -> None:
+    script = 'host=a port=b; echo ${host}:${port} {{host}}:{{port}} {host} {other}; test {port} = "$PIKO_PORT"'
+    done = run(*forward, "raw", "--", "sh", "-c", script)
+    assert (done.returncode, done.stdout) == (0, b"a:b {host}:{port} 127.0.0.1 {other}\n")
+
+
+def test_a_forward_inside_a_forward_reaches_its_own_endpoint(piko: Piko, tmp_path: pathlib.Path) -> None:
+    node = piko.server()
+    (tmp_path / "ask.py").write_text(
+        "import sys, urllib.request\n"
+        "print(urllib.request.build_opener(urllib.request.ProxyHandler({})).open('http://' + sys.argv[-1]).read().decode())\n")
+    words = [str(word) for word in (binary("forward"), "forward", "--connect.url", node.proxy_url, *piko.dialling)]
+    ask = f"{sys.executable} {tmp_path}/ask.py {{host}}:{{port}}"
+    inner = shlex.join([*words, "staging", "--"])
+
+    with Service(reply(body=b"production")) as production, Service(reply(body=b"staging")) as staging:
+        piko.agent("tcp", node, "production", production.addr)
+        piko.agent("tcp", node, "staging", staging.addr)
+        for command, expected in [
+            (shlex.split(f"{inner} {ask}"), "staging"),
+            (shlex.split(f"{inner} {ask.replace('{', '{{').replace('}', '}}')}"), "staging"),
+            (["sh", "-c", f"{ask} && {inner} {ask}; {ask}"], "production staging production"),
+            (["sh", "-c", f"{inner} {ask} | {{ cat; {ask}; }}"], "staging production"),
+            (["sh", "-c", f"{inner} 2>&1 \\\n sh -c '{ask}; {ask}'\n{ask}"], "staging staging production"),
+            (["sh", "-c", f'echo "$({inner} env A="$(echo a | cat)" {ask})" $({ask})'], "staging production"),
+            (["sh", "-c", f": forward; : --; {ask}"], "production"),
+        ]:
+            done = run(*words, "production", "--", *command, text=True)
+            assert (done.returncode, done.stdout.split()) == (0, expected.split()), done
 
 
 def test_the_command_uses_the_connection_of_the_probe(piko: Piko, service: Service) -> None:

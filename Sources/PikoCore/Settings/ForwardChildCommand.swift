@@ -14,7 +14,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
     public var name: String { String(decoding: words[0], as: UTF8.self) }
 
     /// Whether an argument gives the program the port.
-    public var hasPlaceholder: Bool { words.contains { $0.firstRange(of: Array("{port}".utf8)) != nil } }
+    public var hasPlaceholder: Bool { CommandTemplate(words: words).contains(placeholder: "port") }
 
     /// Throws if the command is a well-known database tool that would connect to the local database instead of the
     /// forward. The error omits the arguments, because one may be a password.
@@ -53,11 +53,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
 
     /// The words with `{host}` and `{port}` replaced.
     public func expandedArguments(for address: HostPort) -> [[UInt8]] {
-        words.map {
-            Array(
-                $0.replacing(Array("{host}".utf8), with: Array(address.host.utf8))
-                    .replacing(Array("{port}".utf8), with: Array(String(address.port).utf8)))
-        }
+        CommandTemplate(words: words).expanded(for: address)
     }
 
     /// The environment variables that point client programs to the address.
