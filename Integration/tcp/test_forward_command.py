@@ -226,12 +226,6 @@ def test_a_service_that_closes_first_is_no_loss(upload) -> None:
     assert upload.forward.wait(PATIENCE) == 0
 
 
-def test_a_service_file_of_postgresql_gets_a_warning(forward: list) -> None:
-    env = {**os.environ, "PGSERVICE": "production"}
-    assert b"may bypass the forward" in run(*forward, "raw", "--", "true", env=env).stderr
-    assert b"PGSERVICE" not in run(*forward, "raw", "--", "true", "-p", "{port}", env=env).stderr
-
-
 def test_a_given_port_is_used_with_a_numeric_host(forward: list) -> None:
     port = str(free_port())
     seen = json.loads(run(*forward, "tcp", port, "raw", "--", sys.executable, "-c", REPORT).stdout)

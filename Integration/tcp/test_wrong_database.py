@@ -8,7 +8,7 @@ import pytest
 from harness.customer import AS_ANN, AUTH, Customer, unique
 from harness.piko import Node, binary
 from harness.ports import free_port
-from harness.real import Redis
+from harness.real import Postgres, Redis
 from harness.real_servers import MariaDB
 from harness.usage import PATIENCE, eventually
 
@@ -49,6 +49,7 @@ def test_the_tools_of_mariadb_are_refused_until_they_get_the_printed_options(pik
     ]:
         options = advice(forward(node, "db", "--", tool, *words, HOME=str(tmp_path)))
         assert expected in forward(node, "db", "--", tool, *options, *words, HOME=str(tmp_path)).stdout
+    assert advice(forward(node, "db", "--", "mariadb", "-h", "localhost", "-e", "drop database shop", HOME=str(tmp_path)))
     assert (tmp_path / "laptop/mariadb/shop").exists() and not (tmp_path / "remote/mariadb/shop").exists()
 
 
@@ -61,6 +62,48 @@ def test_redis_cli_is_refused_until_it_gets_the_printed_options(piko, tmp_path, 
     assert (done.stdout, done.stderr) == ("PONG\n", "")
 
 
+@pytest.mark.slow
+def test_psql_with_a_service_runs_only_if_it_reaches_the_endpoint(piko, tmp_path, request):
+    def psql(service: str, *words: str) -> subprocess.CompletedProcess:
+        return forward(node, "db", "--", "psql", "-XAtc", "show port", *words, HOME=str(tmp_path), PGSERVICE=service)
+
+    node, postgres = piko.server(), Postgres(tmp_path)
+    request.addfinalizer(postgres.kill)
+    piko.agent("tcp", node, "db", postgres.addr)
+    (tmp_path / ".pg_service.conf").write_text(
+        f"[other]\nhost=127.0.0.1\nport={free_port()}\nuser=postgres\n[login]\nuser=postgres\n")
+    options = advice(psql("other"))
+    assert advice(psql("of-the-system")) == advice(psql("login", "service=other")) == options
+    assert psql("other", *options).stdout == psql("login").stdout == f"{postgres.port}\n"
+
+
+@pytest.mark.parametrize("line, error", [
+    ("mariadb -h localhost", "Unix socket"), ("mysql --host=localhost -P {port}", "Unix socket"),
+    ("mysqldump -hlocalhost shop", "Unix socket"), ("mariadb -S mysql.sock", "Unix socket"),
+    ("redis-cli -s redis.sock", "Unix socket"), ("redis-cli -h {host} -p {port} -c set a b", "advertises"),
+    ("valkey-cli --cluster check {host}:{port}", "advertises"), ("migrate", "unset PGSERVICE"),
+    ("mariadb -h localhost --protocol=TCP", ""), ("mariadb -h {host} -S mysql.sock localhost", ""),
+    ("redis-cli -h {host} -p {port} set a -c", ""), ("ssh -p {port} {host}", ""),
+])
+def test_an_option_that_leads_elsewhere_is_refused(piko, service, tmp_path, line: str, error: str):
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    done = forward(node, "db", "--", *f"/nowhere/{line}".split(), HOME=str(tmp_path), PGSERVICE="other")
+    assert done.returncode == (1 if error else 127) and error in done.stderr, done
+
+
+def test_the_mariadb_client_is_refused_if_its_option_file_has_another_address(piko, service, tmp_path):
+    def status(options: str, *words: str) -> int:
+        (tmp_path / ".my.cnf").write_text(options)
+        return forward(node, "db", "--", "/nowhere/mariadb", *words, HOME=str(tmp_path)).returncode
+
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    for options in ("[client]\nhost = localhost\n", "[mysql]\nport=3306\n"):
+        assert [status(options), status(options, "-h", "{host}", "-P", "{port}")] == [1, 127]
+    assert status("[client]\nuser=ann\nsocket=mysql.sock\n[mysqld]\nport=3306\n[client_b]\nhost=b\n") == 127
+
+
 def test_only_an_address_in_the_arguments_lets_a_tool_start(piko, service):
     node = piko.server()
     piko.agent("tcp", node, "db", service.addr)
@@ -68,7 +111,7 @@ def test_only_an_address_in_the_arguments_lets_a_tool_start(piko, service):
         refused = forward(node, "db", "--", *f"/nowhere/{line}".split())
         assert advice(refused) and "hunter2" not in refused.stderr
     assert advice(forward(node, "db", "--", "/nowhere/redis-cli", "-h", "{host}", "flushall"))
-    for line in ("mysql shop", "mysqldump -h{host}", "mysqladmin --socket=s", "redis-cli -p 1", "mongosh mongodb://a"):
+    for line in ("mysql shop", "mysqldump -h{host}", "mysqladmin --port=1", "redis-cli -p 1", "mongosh mongodb://a"):
         assert forward(node, "db", "--", *f"/nowhere/{line}".split()).returncode == 127
 
 

@@ -88,11 +88,6 @@ final class ForwardControl: EndingControl {
     /// Starts the command with the terminal and the process group of the forward. The forward exits with it.
     func run(_ command: ForwardChildCommand, at address: HostPort) {
         guard shared.mainThread.signalCount == 0 else { return }
-        if Environment["PGSERVICE"] != nil, !command.hasPlaceholder {
-            shared.log.warn("PGSERVICE overrides PGHOST and PGPORT") {
-                $0.add("hint", "a PostgreSQL client may bypass the forward: add -h {host} -p {port}")
-            }
-        }
 
         do throws(EngineError) {
             let variables = ForwardChildCommand.environment(for: address) { Environment[$0] != nil }

@@ -47,9 +47,8 @@ extension Loaded<ForwardConfiguration> {
                 "ADDR: expected a port or host:port for a command, got \"\(ShownText.value(words[0]))\"")
         }
         if let address = configuration.ports.first?.listen {
-            let warning = try configuration.command?.checkDoesNotBypassForward(at: address) {
-                Environment["HOME"].flatMap { FileSystem.readLeadingText(of: "\($0)/.my.cnf") }
-            }
+            let warning = try configuration.command?.checkDoesNotBypassForward(
+                at: address, variable: { Environment[$0] }, file: FileSystem.readLeadingText)
             if let warning { warnings.append(ConfigurationWarning(.hostFromFile, warning)) }
         }
         applyDefaultsForStdioOrChildCommand()

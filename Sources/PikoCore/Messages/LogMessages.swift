@@ -539,10 +539,6 @@ extension Message {
             "token expires soon", "The token expires soon.",
             fix: "Get a new token with the same name from the server's operator."),
         .warning(
-            "PGSERVICE overrides PGHOST and PGPORT",
-            "`PGSERVICE` overrides `PGHOST` and `PGPORT`, so the client may bypass the forward.",
-            fix: "Add `-h {host} -p {port}` to the command."),
-        .warning(
             "the command did not connect to the forward: pass {host} and {port} in its arguments",
             "The command did not connect to the forward: pass `{host}` and `{port}` in its arguments.",
             fix: "Add the client's options for its server, such as `-h {host} -p {port}`."),

@@ -14,18 +14,28 @@ public struct ForwardChildCommand: Equatable, Sendable {
     public var name: String { String(decoding: words[0], as: UTF8.self) }
 
     /// Whether an argument gives the program the port.
-    public var hasPlaceholder: Bool { CommandTemplate(words: words).contains(placeholder: "port") }
+    private var hasPlaceholder: Bool { CommandTemplate(words: words).contains(placeholder: "port") }
 
     /// Throws if the command is a well-known database tool that would connect to the local database instead of the
     /// forward. The error omits the arguments, because one may be a password.
     /// - Parameter address: where the forward listens, as configured.
-    /// - Parameter userOptions: returns the text of ~/.my.cnf.
+    /// - Parameter variable: returns an environment variable.
+    /// - Parameter file: returns the text of a file.
     /// - Returns: a warning, if it depends on a file where the tool connects.
-    public func checkDoesNotBypassForward(at address: HostPort, userOptions: () -> String?)
-        throws(ConfigurationError) -> String?
-    {
-        guard let tool = DatabaseTool(program: name), !hasPlaceholder else { return nil }
+    public func checkDoesNotBypassForward(
+        at address: HostPort, variable: (String) -> String?, file: (_ path: String) -> String?
+    ) throws(ConfigurationError) -> String? {
         let arguments = words.dropFirst().map { String(decoding: $0, as: UTF8.self) }
+        guard let tool = DatabaseTool(program: name) else {
+            try checkPostgresService(arguments: arguments, at: address, variable: variable, file: file)
+            return nil
+        }
+
+        let options: String? = variable("HOME").flatMap { file("\($0)/.my.cnf") }
+        if let bypass = tool.bypass(by: arguments, of: address, userOptions: options) {
+            throw ConfigurationError("\(name) \(bypass)")
+        }
+        if hasPlaceholder || tool == .mysqlClient { return nil }
 
         if arguments.contains(where: { $0.contains("{host}") }) {
             // Without a port, the tool dials its default one. Only MySQL's tools read the port from a variable.
@@ -41,7 +51,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
         }
 
         // No file can know a port that the forward has yet to choose.
-        if address.port != 0, tool.mayReadHostFromFile(arguments: arguments, userOptions: userOptions) {
+        if address.port != 0, tool.mayReadHostFromFile(arguments: arguments, userOptions: options) {
             return "\(name) bypasses the forward unless its option file has the forward's address: "
                 + "to be sure, add the options \(tool.addressArguments)"
         }
@@ -49,6 +59,33 @@ public struct ForwardChildCommand: Equatable, Sendable {
         throw ConfigurationError(
             "\(name) would use the database of this machine, not the endpoint: add the options \(tool.addressArguments)"
         )
+    }
+
+    /// libpq prefers the address of a service to PGHOST and PGPORT. Any program may use libpq.
+    private func checkPostgresService(
+        arguments: [String], at address: HostPort, variable: (String) -> String?, file: (_ path: String) -> String?
+    ) throws(ConfigurationError) {
+        let isTool: Bool = name.split(separator: "/").last.map { $0 == "psql" || $0.hasPrefix("pg") } ?? false
+        let named: Substring? = (isTool ? arguments : []).flatMap { $0.split { " ?&".contains($0) } }
+            .last { $0.hasPrefix("service=") }?.dropFirst("service=".count)
+        guard let service = named.map(String.init) ?? variable("PGSERVICE"), !service.isEmpty else { return }
+
+        // A service that the user's file lacks is in the system's, whose path only libpq knows.
+        let path: String? = variable("PGSERVICEFILE") ?? variable("HOME").map { "\($0)/.pg_service.conf" }
+        let options: OptionFile? = OptionFile(path.flatMap(file) ?? "", sections: [service])
+        func mentions(_ texts: [String]) -> Bool { arguments.contains { word in texts.contains { word.contains($0) } } }
+
+        let hosts: [String] = ["127.0.0.1", "localhost"] + (address.host.isEmpty ? [] : [address.host])
+        let ports: [String] = ["PIKO_PORT", "PGPORT"] + (address.port == 0 ? [] : [String(address.port)])
+        let hasHost: Bool =
+            CommandTemplate(words: words).contains(placeholder: "host") || mentions(hosts + ["PIKO_HOST", "PGHOST"])
+            || options?.hasHost(otherThan: hosts) == false
+        let hasPort: Bool = hasPlaceholder || mentions(ports) || options?.hasPort(otherThan: address.port) == false
+        if hasHost, hasPort { return }
+
+        throw ConfigurationError(
+            "\(name) would use the address of the PostgreSQL service \"\(ShownText.value(service))\", "
+                + "not the endpoint: \(named == nil ? "unset PGSERVICE, or " : "")add the options -h {host} -p {port}")
     }
 
     /// The words with `{host}` and `{port}` replaced.

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: MIT
+// Reads the address in a file such as ~/.pg_service.conf or ~/.my.cnf. Clients prefer it to their variables. Pure.
+
+struct OptionFile {
+    /// A later line replaces an earlier one.
+    private var values: [String: String] = [:]
+
+    /// Returns nil if the text has none of the sections.
+    init?(_ text: String, sections: [String]) {
+        var isFound: Bool = false
+        var applies: Bool = false
+        for line in text.split(whereSeparator: \.isNewline).map({ String($0).trimmed }) {
+            if line.hasPrefix("[") {
+                applies = sections.contains(String(line.dropFirst().prefix { $0 != "]" }))
+                isFound = isFound || applies
+            } else if applies {
+                let name: Substring = line.prefix { $0 != "=" }
+                let value: Substring = line.dropFirst(name.count + 1).prefix { $0 != "#" }
+                values[String(name).trimmed] = String(value.filter { !$0.isWhitespace && !"\"'".contains($0) })
+            }
+        }
+        guard isFound else { return nil }
+    }
+
+    /// Whether the file names a host other than these.
+    func hasHost(otherThan hosts: [String]) -> Bool {
+        // libpq can look the address up in a directory.
+        values.contains { name, value in
+            ["host", "hostaddr"].contains(name) && !hosts.contains(value) || name.hasPrefix("ldap")
+        }
+    }
+
+    /// - Parameter port: 0 if the forward has yet to choose it.
+    func hasPort(otherThan port: UInt16) -> Bool { values["port"].map { port == 0 || UInt16($0) != port } ?? false }
+}
