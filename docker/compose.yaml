@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 # A demo: a cluster of three nodes behind a load balancer, a web service behind an agent, and monitoring.
 #   docker compose -f docker/compose.yaml up
-# Then open http://demo.localhost:8000, and http://localhost:3000 for Grafana. There are no tokens and no TLS.
+# Then open http://demo.localhost:8000, and http://localhost:3000 for Grafana.
+# There are no tokens and no TLS, so the nodes need --insecure. For real use, see production/compose.yaml.
 
 name: piko
 
@@ -14,7 +15,7 @@ x-piko: &piko
 
 x-node: &node
   <<: *piko
-  command: server --cluster.join node-1,node-2,node-3
+  command: server --insecure --cluster.join node-1,node-2,node-3
   healthcheck:
     test: [CMD, /piko, server, status, cluster, node, local]
     interval: 10s

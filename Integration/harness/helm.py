@@ -19,6 +19,8 @@ CHART = ROOT / "charts/piko"
 AGENTS = ROOT / "charts/piko-agent"
 # Valid for every secret, including gossip keys.
 ISSUED = "5kQXLwKZ3Yh0mRk0bq9c8T4sE2nVxJ7uG1dPzOaYfWs="
+# The fewest values with which the servers' chart renders.
+SECRET = "secret: {existingSecret: piko-secret}"
 # What `helm template` makes, by kind and name.
 Objects = dict[tuple[str, str], dict[str, Any]]
 
@@ -51,7 +53,7 @@ class Helm:
         assert done.returncode == 0, done.stderr
         return objects(done.stdout)
 
-    def refuse(self, values: str, *flags: str, **options: Any) -> str:
+    def refuse(self, values: str | list[str], *flags: str, **options: Any) -> str:
         """The error for values that the chart does not accept."""
         done = self.run("template", "web", CHART, *flags, values=values, **options)
         assert done.returncode != 0
@@ -88,7 +90,7 @@ def variables(items: Objects) -> dict[str, str]:
         item["name"]: item.get("value") or secret_value(items, **item["valueFrom"].get("secretKeyRef", {}))
         for item in env if not item["name"].endswith("_FILE")
     }
-    return {**found, "POD_NAME": "web-piko-0"}
+    return {**found, "POD_NAME": "web-piko-0", "POD_NAMESPACE": "default"}
 
 
 def server_check(
@@ -116,5 +118,6 @@ def agent_check(items: Objects, directory: pathlib.Path) -> subprocess.Completed
     (directory / "token").write_text("issued")
     pod = next(item["spec"]["template"]["spec"] for (kind, _), item in items.items() if kind == "Deployment")
     arguments = [part.replace("/config/", f"{directory}/") for part in pod["containers"][0]["args"]]
+    env = os.environ | {item["name"]: item["value"] for item in pod["containers"][0].get("env", [])}
     return subprocess.run(
-        [binary(), *arguments, "--config.check"], check=False, capture_output=True, text=True, timeout=20)
+        [binary(), *arguments, "--config.check"], check=False, env=env, capture_output=True, text=True, timeout=20)

@@ -26,8 +26,8 @@ http {
 
 
 class Image:
-    def __init__(self, directory, names, user, entrypoint=()):
-        self.names, self.user, self.entrypoint = names, user, entrypoint
+    def __init__(self, directory, names, user, entrypoint=(), env=()):
+        self.names, self.user, self.entrypoint, self.env = names, user, entrypoint, env
         self.root = directory / re.sub(r"\W", "-", names[0])
         (self.root / "tmp").mkdir(parents=True)
         (self.root / "tmp").chmod(0o1777)
@@ -51,7 +51,7 @@ class Image:
         layer = subprocess.run(["tar", "-c", "-C", self.root, "."], capture_output=True, check=True).stdout
         config = {
             "architecture": "arm64" if platform.machine() == "aarch64" else "amd64", "os": "linux",
-            "config": {"User": self.user, "Entrypoint": self.entrypoint, "Env": ["PATH=/bin"]},
+            "config": {"User": self.user, "Entrypoint": self.entrypoint, "Env": ["PATH=/bin", *self.env]},
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
         }
         manifest = [{"Config": "config", "RepoTags": self.names, "Layers": ["layer"]}]
@@ -77,17 +77,19 @@ def load_all(directory, workers, roots, path):
     # As process 1, a program ignores SIGTERM unless it has a handler.
     Image(directory, [PAUSE], "65535", ["catatonit", "-P"]).add(found("catatonit")).load(workers)
 
-    # The old chart asks for 0.2.0. It gets today's program too: the subject of that test is the chart.
+    # The old chart asks for 0.2.0. It gets today's program with the old defaults: the subject of that test is the chart.
     version = re.search(r"appVersion: (.*)", (ROOT / "charts/piko/Chart.yaml").read_text())[1]
-    piko = Image(directory, [f"registry.example.com/piko:{tag}" for tag in (version, "0.2.0")], "65532:65532", ["/piko"])
-    (piko.root / "tmp").rmdir()
-    for folder in ("etc/ssl/certs", "var/lib/piko"):
-        (piko.root / folder).mkdir(parents=True)
-    shutil.chown(piko.root / "var/lib/piko", 65532, 65532)
-    shutil.copy(binary(), piko.root / "piko")
-    shutil.copy(roots, piko.root / "etc/ssl/certs/ca-certificates.crt")
-    (piko.root / "etc/passwd").write_text("piko:x:65532:65532::/:/piko\n")
-    piko.load(workers)
+    for tag, env in ((version, []), ("0.2.0", ["PIKO_INSECURE=1"])):
+        piko = Image(directory, [f"registry.example.com/piko:{tag}"], "65532:65532", ["/piko"], env)
+        (piko.root / "tmp").rmdir()
+        for folder in ("etc/ssl/certs", "var/lib/piko"):
+            (piko.root / folder).mkdir(parents=True)
+        shutil.chown(piko.root / "var/lib/piko", 65532, 65532)
+        piko.add(binary())  # a debug build needs libraries
+        (piko.root / "bin" / binary().name).rename(piko.root / "piko")
+        shutil.copy(roots, piko.root / "etc/ssl/certs/ca-certificates.crt")
+        (piko.root / "etc/passwd").write_text("piko:x:65532:65532::/:/piko\n")
+        piko.load(workers)
 
     nginx = ["nginx", "-e", "stderr", "-c", "/nginx.conf"]
     web = Image(directory, ["docker.io/nginxinc/nginx-unprivileged:alpine"], "101", nginx)

@@ -8,7 +8,6 @@ import re
 import pytest
 from harness.guide import blocks
 from harness.piko import ROOT
-from harness.usage import eventually
 
 from .cluster import DIRECT, INGRESS, is_ready
 from .traffic import Traffic
@@ -79,31 +78,43 @@ def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kuber
     before, old_pods = statuses(), pods()
     assert before[:3] == [401, 200, 401] and before[3] != 401 and before[4] == 200
     [upgrade] = re.findall(r"`(helm upgrade piko .*?)`", (ROOT / "docs/operations/upgrades.md").read_text())
+    assert "or set tokens.admin. To allow it: insecure=true" in reader.shell(f"! {upgrade}")
+    assert len(json.loads(reader.shell("helm history piko -o json"))) == 1, "nothing has changed"
     with Traffic(kubernetes, "old.example.com", "old-client.token", "my-app") as traffic:
-        reader.shell(f"{upgrade}\nkubectl rollout status statefulset/piko")
+        reader.shell(f"{upgrade} --set insecure=true\nkubectl rollout status statefulset/piko")
         assert statuses() == before and not pods() & old_pods
         reader.shell(*blocks("operations/rotation-and-recovery", "Adopt the secret in a running cluster"))
         assert statuses() == [*before[:4], 401]
+        reader.shell("helm upgrade piko ./charts/piko --reuse-values --set insecure=false; kubectl rollout status statefulset/piko")
     assert not traffic.lost()
 
 
-def test_the_manifest_applies_over_that_of_0_2_0(kubernetes, reader, namespace):
-    apply = "sed -E 's|(image: \"?)piko:|\\1registry.example.com/piko:|' | kubectl apply -f -"
+def test_the_manifests_replace_those_of_0_2_0_and_require_tokens(kubernetes, reader, namespace):
+    edit = "s|(image: \"?)piko:|\\1registry.example.com/piko:|; s|piko.example.com|old.example.com|g"
+    apply = f"sed -E '{edit}' | kubectl apply -f -"
+    ready = "kubectl wait statefulset/piko --for=jsonpath='{.status.readyReplicas}'=3 --timeout=90s"
 
-    def visit():
-        """Without a token, through each node."""
-        pods = kubernetes.pods(namespace, "app.kubernetes.io/name=piko")
-        return [kubernetes.outside.run(
-            "curl", "-s", "-H", "x-piko-endpoint: hello", f"http://{pod['status']['podIP']}:8000/") for pod in pods]
+    refusal = reader.shell(f"""
+        kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
+        git -C {ROOT} show 69a3162c:docker/kubernetes/server.yaml | {apply}
+        {ready}
+        ! cat docker/kubernetes/server.yaml | {apply}
+        kubectl delete pod piko-0
+        kubectl wait pod/piko-0 --for=create
+        kubectl wait pod/piko-0 --for=condition=Ready --timeout=60s""")
+    assert "updates to statefulset spec" in refusal
 
     reader.shell(f"""
-        kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
-        kubectl create secret generic hello-agent --from-literal=token=none
-        for name in server agent; do git -C {ROOT} show 69a3162c:docker/kubernetes/$name.yaml | {apply}; done
-        kubectl wait statefulset/piko --for=jsonpath='{{.status.readyReplicas}}'=3 --timeout=90s
-        cat docker/kubernetes/server.yaml | {apply}
-        kubectl rollout status statefulset/piko --timeout=150s""")
-    eventually(lambda: visit() == ["hello\n"] * 3, 60, "the old agent serves clients")
+        kubectl delete statefulset piko --cascade=foreground
+        openssl rand -hex 32 | kubectl create secret generic piko-secret --from-file=secret=/dev/stdin
+        for name in server ingress; do cat docker/kubernetes/$name.yaml | {apply}; done
+        {ready}
+        kubectl exec piko-0 -- /piko token client hello > hello.token
+        kubectl exec piko-0 -- /piko token agent hello | kubectl create secret generic hello-agent --from-file=token=/dev/stdin
+        cat docker/kubernetes/agent.yaml | {apply}
+        kubectl rollout status deployment/hello --timeout=90s""")
+    kubernetes.wait_for_route("hello.old.example.com", "/", 200, reader.token("hello"))
+    assert kubernetes.fetch(f"{INGRESS}:443", "/", None, "hello.old.example.com")[0] == 401
 
 
 def test_the_line_of_the_readme_and_its_notes(reader, namespace):

@@ -30,7 +30,7 @@ def release(kubernetes):
     Reader(kubernetes).shell(f"""
         kubectl create namespace {NAMESPACE}
         kubectl -n {NAMESPACE} create secret tls piko-web --cert cert.pem --key key.pem
-        helm -n {NAMESPACE} install piko ./charts/piko -f piko.yaml --set domain={DOMAIN},persistence.enabled=false
+        helm -n {NAMESPACE} install piko ./charts/piko -f piko.yaml --set domain={DOMAIN}
         kubectl -n {NAMESPACE} rollout status statefulset/piko""")
     yield
     kubernetes.kubectl("delete", "namespace", NAMESPACE, "--wait=false")

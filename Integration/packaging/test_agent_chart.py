@@ -3,6 +3,7 @@
 
 import json
 import pathlib
+import re
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ pytestmark = [
     pytest.mark.tokenless("the chart has its own tokens"),
 ]
 
-URL = "url: http://piko-lb:8001"
+URL = "url: https://piko.example.com"
 LISTENER = {"endpoint_id": "my-app", "addr": "http://my-app:80"}
 
 
@@ -39,7 +40,27 @@ def test_agents_serve_the_listeners_of_the_values(helm: Helm, tmp_path: pathlib.
     assert done.returncode == 0, done.stderr
     config = yaml.safe_load(items["ConfigMap", "web-piko-agent"]["data"]["agent.yaml"])
     assert config["listeners"] == [LISTENER]
-    assert config["connect"] == {"url": "http://piko-lb:8001", "token_file": "/token/token", "tunnels": 3}
+    assert config["connect"] == {"url": "https://piko.example.com", "token_file": "/token/token", "tunnels": 3}
+
+
+@pytest.mark.parametrize(("values", "is_refused"), [
+    ({"url": "http://piko-internal:8001", "token": {"existingSecret": "agent"}}, True),
+    ({"url": "WS://localhost.example.com", "token": {"value": "issued"}}, True),
+    ({"url": "piko-lb:80", "config": {"connect": {"token": "issued"}}}, True),
+    ({"config": {"connect": {"url": "http://piko-lb"}}, "extraArgs": ["--connect.token=issued"]}, True),
+    ({"url": "http://piko-lb", "extraEnv": [{"name": "PIKO_CONNECT_TOKEN", "value": "issued"}]}, True),
+    ({"url": "http://piko-internal:8001"}, False),
+    ({"url": "http://localhost:8001", "token": {"value": "issued"}}, False),
+    ({"url": "piko.example.com", "token": {"value": "issued"}}, False),
+], ids=str)
+def test_a_token_in_clear_needs_insecure(helm: Helm, tmp_path: pathlib.Path, values: dict[str, Any], is_refused: bool) -> None:
+    done = helm.run("template", "web", AGENTS, values=[URL, json.dumps(values)])
+    assert bool(re.search("url: the token would travel in clear .* insecure=true", done.stderr)) == is_refused
+    items = template(helm, **values, insecure=is_refused)
+    assert "insecure" not in items["ConfigMap", "web-piko-agent"]["data"]["agent.yaml"], "0.8.0 refuses the key"
+    assert ({"name": "PIKO_INSECURE", "value": "1"} in pods(items)["spec"]["containers"][0].get("env", [])) == is_refused
+    done = agent_check(items, tmp_path)
+    assert done.returncode == 0, done.stderr
 
 
 def test_agents_may_read_services_only_if_they_look_for_them(helm: Helm, tmp_path: pathlib.Path) -> None:

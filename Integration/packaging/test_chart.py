@@ -23,7 +23,7 @@ from cluster.balancer import Balancer
 from cluster.traffic import Load, Service
 from harness import keys_page
 from harness.fleet import device_key, headers, is_signed
-from harness.helm import CHART, Helm, nodes, objects, secrets, server_check, variables
+from harness.helm import CHART, SECRET, Helm, nodes, objects, secrets, server_check, variables
 from harness.needs import require
 from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
@@ -47,6 +47,10 @@ CHANGEABLE = {
     "updateStrategy",
 }
 KEY = "5kQXLwKZ3Yh0mRk0bq9c8T4sE2nVxJ7uG1dPzOaYfWs="
+INSECURE = "insecure: true"
+VOLUME = "persistence: {enabled: true}"
+TOKENS = "tokens: {proxy: {existingSecret: a}, upstream: {existingSecret: b}, admin: {existingSecret: c}}"
+GOSSIP = f"gossip: {{keys: [{KEY}]}}"
 EVERYTHING = """
 image: {repository: localhost/piko, tag: test, pullPolicy: Never}
 imagePullSecrets: [{name: pull}]
@@ -63,7 +67,7 @@ gossip: {keys: [%s, %s], acceptUnsealed: true}
 tokens:
   proxy: {hmacSecretKey: "a #secret: with characters of YAML"}
   upstream: {existingSecret: issuer}
-  admin: {hmacSecretKey: another-secret}
+  admin: {hmacSecretKey: another-secret-of-at-least-32-bytes}
 tls:
   proxy: {existingSecret: web, serverName: nodes.piko.example.com}
   upstream: {cert: PEM, key: PEM}
@@ -161,7 +165,7 @@ def keys(items):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("values", ["", EVERYTHING], ids=["defaults", "everything"])
+@pytest.mark.parametrize("values", [SECRET, EVERYTHING], ids=["secret", "everything"])
 def test_the_chart_makes_valid_objects(helm, values):
     lint = helm.run("lint", "--strict", CHART, values=values)
     assert lint.returncode == 0, lint.stdout
@@ -172,18 +176,20 @@ def test_the_chart_makes_valid_objects(helm, values):
 def test_wrong_values_are_refused_by_name(helm):
     assert "additional properties 'replicas' not allowed" in helm.refuse("replicas: 3")
     assert "additional properties 'cert_file' not allowed" in helm.refuse("tls: {proxy: {cert_file: a}}")
-    assert "domain: expected a domain" in helm.refuse("ingress: {enabled: true}")
-    assert 'got "https://a.example"' in helm.refuse("{ingress: {enabled: true}, domain: 'https://a.example'}")
+    assert "domain: expected a domain" in helm.refuse([SECRET, "ingress: {enabled: true}"])
+    assert 'got "https://a.example"' in helm.refuse([SECRET, "{ingress: {enabled: true}, domain: 'https://a.example'}"])
     assert "at most 52 characters" in helm.refuse(f"fullnameOverride: {'a' * 53}")
     assert "image.repository: expected no tag" in helm.refuse("image: {repository: 'a.example/piko:1'}")
-    helm.template(values=f"{{image: {{repository: 'a.example:5000/piko'}}, fullnameOverride: {'a' * 52}}}")
+    helm.template(values=[SECRET, f"{{image: {{repository: 'a.example:5000/piko'}}, fullnameOverride: {'a' * 52}}}"])
     assert "tls.proxy.serverName: expected a name" in helm.refuse("tls: {proxy: {existingSecret: a}}")
+    assert "tokens.admin.hmacSecretKey: tokens could be forged" in helm.refuse([SECRET, "tokens: {admin: {hmacSecretKey: a}}"])
     assert "set terminationGracePeriodSeconds instead" in helm.refuse("config: {grace_period: 1h}")
 
 
-def test_a_release_of_piko_0_9_can_be_upgraded(helm):
+def test_a_release_of_piko_0_9_can_be_upgraded_only_with_insecure(helm):
     """Kubernetes refuses to change these fields. The expected values are what the chart of Piko 0.9 makes."""
-    items = helm.template("--is-upgrade", values="podLabels: {a: b}")
+    assert "To allow it: insecure=true" in helm.refuse("", "--is-upgrade")
+    items = helm.template("--is-upgrade", values=[INSECURE, "podLabels: {a: b}"])
     spec = nodes(items)
     labels = {"app.kubernetes.io/name": "piko", "app.kubernetes.io/instance": "web"}
     assert ("StatefulSet", "web-piko") in items and ("ServiceAccount", "web-piko") in items
@@ -211,7 +217,7 @@ def test_a_release_of_the_first_chart_can_be_upgraded_but_gets_no_volumes(helm, 
     kubernetes.objects["/apis/apps/v1/namespaces/net/statefulsets/web-piko"] = before["StatefulSet", "web-piko"]
     # Without its new names, as `--reuse-values` gives them to the new chart.
     upgrade = ["-n", "net", "--is-upgrade", "--set", "persistence=null"]
-    after = helm.template(*upgrade, cluster=kubernetes)
+    after = helm.template(*upgrade, values=INSECURE, cluster=kubernetes)
     assert fixed(after) == fixed(before) and set(before) <= set(after)
     refused = helm.run("template", "web", CHART, *upgrade[:3], values="persistence: {enabled: true}", cluster=kubernetes)
     assert refused.returncode != 0 and "persistence.enabled: expected as in the installed release" in refused.stderr
@@ -221,7 +227,7 @@ def test_an_old_release_can_have_one_volume_for_all_nodes(helm, kubernetes):
     present = {"kind": "StatefulSet", "apiVersion": "apps/v1", "spec": {"podManagementPolicy": "OrderedReady"}}
     kubernetes.objects["/apis/apps/v1/namespaces/net/statefulsets/web-piko"] = present
     spec = nodes(helm.template(
-        "-n", "net", "--is-upgrade", values="persistence: {existingClaim: shared}", cluster=kubernetes))
+        "-n", "net", "--is-upgrade", values=[SECRET, "persistence: {existingClaim: shared}"], cluster=kubernetes))
     assert "volumeClaimTemplates" not in spec and spec["podManagementPolicy"] == "OrderedReady"
     mounts = {mount["mountPath"]: mount for mount in spec["template"]["spec"]["containers"][0]["volumeMounts"]}
     assert mounts["/var/lib/piko"]["subPathExpr"] == "$(POD_NAME)"
@@ -233,20 +239,63 @@ def test_an_old_release_can_have_one_volume_for_all_nodes(helm, kubernetes):
 
 
 def test_an_update_that_cannot_start_does_not_block_the_next_one(helm, kubernetes):
-    assert nodes(helm.template(cluster=kubernetes))["podManagementPolicy"] == "Parallel"
+    assert nodes(helm.template(values=[SECRET, VOLUME], cluster=kubernetes))["podManagementPolicy"] == "Parallel"
 
 
-def test_a_load_balancer_never_lets_everybody_serve_endpoints(helm):
-    balancer = "service: {type: LoadBalancer%s}"
-    assert "tokens.upstream: expected a secret" in helm.refuse(balancer % "")
-    assert "tokens.upstream: expected a secret" in helm.refuse(balancer % "" + "\ndomain: piko.example.com")
-    helm.template(values=balancer % ", spec: {loadBalancerSourceRanges: [10.0.0.0/8]}")
-    # A release that has one already stays as it is.
-    helm.template("--is-upgrade", values=balancer % "")
+ALL_PORTS = "tokens.proxy, tokens.upstream, tokens.admin, gossip.existingSecret"
+MTLS = {"cert": "/tls/own/tls.crt", "key": "/tls/own/tls.key", "client_cas": "/tls/own/ca.crt"}
+
+
+@pytest.mark.parametrize(("values", "missing"), [
+    ([""], ALL_PORTS),
+    (["{domain: piko.example.com, publicAgents: true, ingress: {enabled: true}}"], ALL_PORTS),
+    (["service: {type: LoadBalancer, spec: {loadBalancerSourceRanges: [10.0.0.0/8]}}"], ALL_PORTS),
+    (["extraEnv: [{name: PIKO_INSECURE, value: '0'}]"], ALL_PORTS),
+    ([TOKENS], "gossip.existingSecret"),
+    ([TOKENS, GOSSIP, "{tokens: {proxy: {existingSecret: ''}}, config: {proxy: {auth: {leeway: 1s}}}}"], "tokens.proxy"),
+    ([TOKENS, GOSSIP, "tokens: {upstream: {existingSecret: ''}}"], "tokens.upstream"),
+    ([TOKENS, GOSSIP, "tokens: {admin: {existingSecret: ''}}"], "tokens.admin"),
+    ([TOKENS, GOSSIP, "{tokens: {proxy: {existingSecret: ''}}, domain: a.example, config: {proxy: {bind_addr: '127.0.0.1:8000'}}}"],
+     "tokens.proxy"),
+    ([TOKENS, GOSSIP], None),
+    ([TOKENS, GOSSIP, "{tokens: {proxy: {existingSecret: ''}}, config: {access: [{endpoints: ['*'], allow: [everyone]}]}}"], None),
+    ([TOKENS, GOSSIP, "{tokens: {admin: {existingSecret: ''}}, config: {admin: {bind_addr: '127.0.0.1:8002'}}}"], None),
+    ([TOKENS, GOSSIP, json.dumps({"tokens": {"upstream": {"existingSecret": ""}}, "config": {"upstream": {"tls": MTLS}}})], None),
+    ([TOKENS, f"extraArgs: [--cluster.gossip.keys={KEY}]"], None),
+    (["extraEnv: [{name: PIKO_INSECURE, value: '1'}]"], None),
+    ([SECRET], None),
+])
+def test_the_chart_refuses_the_open_ports_that_the_server_refuses(helm, tmp_path, authority, values, missing):
+    if missing:
+        assert f"Set secret.existingSecret, or set {missing}. To allow it: insecure=true" in helm.refuse(values)
+        items = helm.template(values=[*values, "{insecure: true, extraEnv: []}"])
+        assert "insecure" not in items["ConfigMap", "web-piko"]["data"]["server.yaml"], "0.8.0 refuses the key"
+    else:
+        items = helm.template(values=values)
+    done = server_check(items, authority.identity(), tmp_path)
+    assert done.returncode == 0, done.stderr
+
+    if missing:
+        nodes(items)["template"]["spec"]["containers"][0]["env"].remove({"name": "PIKO_INSECURE", "value": "1"})
+        assert "--insecure" in server_check(items, authority.identity(), tmp_path).stderr
+
+
+def test_only_a_release_that_is_known_to_be_new_needs_a_volume(helm, kubernetes):
+    assert "Set secret.create=true and persistence.enabled=true," in helm.refuse("", cluster=kubernetes)
+    assert "Set persistence.enabled=true" in helm.refuse(SECRET, cluster=kubernetes)
+    for way in (VOLUME, "persistence: {existingClaim: shared}", "config: {state_dir: /own}", INSECURE):
+        helm.template(values=[SECRET, way], cluster=kubernetes)
+
+    # Argo CD, an upgrade, and an installation that adopts a StatefulSet.
+    helm.template(values=SECRET)
+    helm.template("--is-upgrade", values=SECRET, cluster=kubernetes)
+    present = {"kind": "StatefulSet", "apiVersion": "apps/v1", "spec": {"podManagementPolicy": "Parallel"}}
+    kubernetes.objects["/apis/apps/v1/namespaces/net/statefulsets/web-piko"] = present
+    assert "volumeClaimTemplates" not in nodes(helm.template("-n", "net", "--take-ownership", values=SECRET, cluster=kubernetes))
 
 
 def test_a_domain_that_cannot_be_served_is_refused_unless_the_release_ignored_it_before(helm, kubernetes):
-    values = "{service: {type: LoadBalancer}, domain: piko.example.com, tokens: {upstream: {existingSecret: a}}}"
+    values = [INSECURE, "{service: {type: LoadBalancer}, domain: piko.example.com, tokens: {upstream: {existingSecret: a}}}"]
     upgrade = ["-n", "net", "--is-upgrade"]
     assert "persistence.enabled: expected true" in helm.refuse(values, cluster=kubernetes)
     spec = {"type": "LoadBalancer", "ports": [{"name": "proxy"}, {"name": "upstream"}]}
@@ -260,6 +309,7 @@ def test_a_domain_that_cannot_be_served_is_refused_unless_the_release_ignored_it
 
 def test_every_port_of_the_configuration_can_be_reached(helm):
     items = helm.template(values="""
+        secret: {existingSecret: a}
         service: {type: NodePort}
         publicPorts: true
         networkPolicy: {enabled: true, clients: [{podSelector: {}}]}
@@ -285,6 +335,7 @@ def test_every_port_of_the_configuration_can_be_reached(helm):
 
 def test_udp_ports_can_have_a_load_balancer_of_their_own_that_is_as_private(helm):
     values = """
+        secret: {existingSecret: a}
         service:
           type: LoadBalancer
           annotations:
@@ -312,9 +363,9 @@ def test_udp_ports_can_have_a_load_balancer_of_their_own_that_is_as_private(helm
 @pytest.mark.parametrize("count, sizes", [(14, [16]), (15, [16, 1]), (40, [16, 16, 10])])
 def test_custom_domains_are_spread_over_routes_of_16_host_names(helm, count, sizes):
     names = [f"shop{number}.example.com" for number in range(count)]
-    items = helm.template(values=json.dumps({
+    items = helm.template(values=[SECRET, json.dumps({
         "domain": "piko.example.com", "gateway": {"enabled": True, "parentRefs": [{"name": "public"}]},
-        "hosts": [{"host": name, "endpoint": "shop"} for name in names]}))
+        "hosts": [{"host": name, "endpoint": "shop"} for name in names]})])
     routes = {name: item["spec"] for (kind, name), item in items.items() if kind == "HTTPRoute"}
     assert list(routes) == ["web-piko-proxy", "web-piko-proxy-2", "web-piko-proxy-3"][:len(sizes)]
     assert [len(route["hostnames"]) for route in routes.values()] == sizes
@@ -340,7 +391,7 @@ def restart(helm, *paths):
         for parent in parents:
             section = section.setdefault(parent, {})
         section[name] = ":1" if name.endswith("addr") else [{"addr": ":1"}] if path in lists else "new"
-    return nodes(helm.template(values=json.dumps({"config": config})))["template"]["metadata"]["annotations"]
+    return nodes(helm.template(values=[SECRET, json.dumps({"config": config})]))["template"]["metadata"]["annotations"]
 
 
 def test_what_nodes_read_themselves_restarts_nothing(helm):
@@ -354,7 +405,7 @@ def test_all_other_changes_restart_the_nodes(helm):
 
 
 def test_a_new_release_can_have_volumes(helm):
-    spec = nodes(helm.template(values="persistence: {enabled: true, size: 1Gi, storageClass: fast}"))
+    spec = nodes(helm.template(values=[SECRET, "persistence: {enabled: true, size: 1Gi, storageClass: fast}"]))
     [claim] = spec["volumeClaimTemplates"]
     assert claim["spec"]["resources"]["requests"]["storage"] == "1Gi" and claim["spec"]["storageClassName"] == "fast"
     pod = spec["template"]["spec"]
@@ -364,7 +415,7 @@ def test_a_new_release_can_have_volumes(helm):
 
 def test_the_grace_period_ends_before_kubernetes_kills(helm):
     for values, seconds in [("", 70), ("terminationGracePeriodSeconds: 60", 60)]:
-        items = helm.template(values=values)
+        items = helm.template(values=[SECRET, values])
         config = yaml.safe_load(items["ConfigMap", "web-piko"]["data"]["server.yaml"])
         pod = nodes(items)["template"]["spec"]
         sleep = pod["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"]
@@ -373,16 +424,16 @@ def test_the_grace_period_ends_before_kubernetes_kills(helm):
 
 
 def test_only_an_installation_creates_gossip_keys(helm, kubernetes):
-    done = helm.run("install", "web", CHART, "-n", "net", cluster=kubernetes)
+    done = helm.run("install", "web", CHART, "-n", "net", values=[TOKENS, VOLUME], cluster=kubernetes)
     assert done.returncode == 0, done.stderr
     created = keys(objects(done.stdout.partition("MANIFEST:")[2].partition("\nNOTES:")[0]))
     assert len(base64.b64decode(created)) == 32
     assert "piko agent http my-app 3000" in done.stdout
 
-    upgrade = ["-n", "net", "--is-upgrade"]
+    upgrade = ["-n", "net", "--is-upgrade", "--set", "insecure=true"]
     assert keys(helm.template(*upgrade, cluster=kubernetes)) is None, "nodes of Piko 0.9 do not know keys"
     assert keys(helm.template(*upgrade)) is None
-    assert keys(helm.template()) is None
+    assert keys(helm.template(values=INSECURE)) is None
 
     secret = {"kind": "Secret", "apiVersion": "v1", "data": {"keys": base64.b64encode(created.encode()).decode()}}
     kubernetes.objects["/api/v1/namespaces/net/secrets/web-piko-gossip"] = secret
@@ -390,7 +441,7 @@ def test_only_an_installation_creates_gossip_keys(helm, kubernetes):
 
 
 def test_only_an_installation_generates_the_secret_and_no_upgrade_drops_it(helm, kubernetes):
-    values, upgrade = "secret: {create: true}", ["-n", "net", "--is-upgrade"]
+    values, upgrade = ["secret: {create: true}", VOLUME], ["-n", "net", "--is-upgrade"]
     items = helm.template("-n", "net", values=values, cluster=kubernetes)
     assert re.fullmatch("[0-9a-f]{64}\n", secrets(items)["secret"]) and keys(items) is None
     assert "set secret.existingSecret instead" in helm.refuse(values)
@@ -399,28 +450,28 @@ def test_only_an_installation_generates_the_secret_and_no_upgrade_drops_it(helm,
     for kind, name in (("Secret", "web-piko-secret"), ("ConfigMap", "web-piko")):
         kubernetes.objects[f"/api/v1/namespaces/net/{kind.lower()}s/{name}"] = items[kind, name]
     assert ("Secret", "web-piko-secret") not in helm.template(*upgrade, values=values, cluster=kubernetes)
-    assert "the ports would open" in helm.refuse("", *upgrade, cluster=kubernetes)
+    assert "the ports would open" in helm.refuse(INSECURE, *upgrade, cluster=kubernetes)
 
 
 @pytest.mark.parametrize("values, ports", [
     ("secret: {existingSecret: a}", {80, 443}),
     ("{secret: {existingSecret: a}, service: {httpsOnly: false}}", {80, 443, 8000, 8001}),
-    ("tokens: {upstream: {existingSecret: a}}", {80, 443, 8000, 8001}),
-    ("{tokens: {upstream: {existingSecret: a}}, service: {httpsOnly: true}}", {80, 443}),
+    (TOKENS, {80, 443}),
+    ("{tokens: {upstream: {existingSecret: a}}, insecure: true}", {80, 443, 8000, 8001}),
+    ("{secret: {existingSecret: a}, insecure: true}", {80, 443}),
 ])
-def test_the_load_balancer_has_plain_ports_only_with_a_warning(helm, kubernetes, values, ports):
+def test_the_load_balancer_of_a_domain_has_plain_ports_only_on_request(helm, kubernetes, values, ports):
     base = "{service: {type: LoadBalancer}, domain: piko.example.com, persistence: {enabled: true}}"
     done = helm.run("install", "web", CHART, values=[base, values], cluster=kubernetes)
     assert done.returncode == 0, done.stderr
-    manifest, _, notes = done.stdout.partition("MANIFEST:")[2].partition("\nNOTES:")
+    manifest = done.stdout.partition("MANIFEST:")[2].partition("\nNOTES:")[0]
     assert {port["port"] for port in objects(manifest)["Service", "web-piko-lb"]["spec"]["ports"]} == ports
-    assert ("port 8001 without TLS" in notes) == (8001 in ports)
 
 
 @pytest.mark.require("curl")
 def test_the_request_in_the_notes_waits_for_its_port(helm, kubernetes, tmp_path):
     """kube-proxy and `kubectl port-forward` open the port some time after the pod is ready."""
-    notes = helm.run("install", "web", CHART, cluster=kubernetes).stdout.partition("\nNOTES:")[2]
+    notes = helm.run("install", "web", CHART, values=[SECRET, VOLUME], cluster=kubernetes).stdout.partition("\nNOTES:")[2]
     [request] = re.findall(r"^  (curl .*)", notes, re.MULTILINE)
     (tmp_path / "client.token").write_text("token")
     (tmp_path / "index.html").write_text("hello")
@@ -438,14 +489,14 @@ def test_the_request_in_the_notes_waits_for_its_port(helm, kubernetes, tmp_path)
 
 def test_an_upgrade_keeps_the_number_of_nodes_that_autoscaling_chose(helm, kubernetes):
     upgrade = ["-n", "net", "--is-upgrade"]
-    values = "autoscaling: {enabled: true}"
+    values = [SECRET, "autoscaling: {enabled: true}"]
     assert "replicas" not in nodes(helm.template(*upgrade, values=values, cluster=kubernetes))
     present = {"kind": "StatefulSet", "apiVersion": "apps/v1", "spec": {"replicas": 7}}
     kubernetes.objects["/apis/apps/v1/namespaces/net/statefulsets/web-piko"] = present
     assert nodes(helm.template(*upgrade, values=values, cluster=kubernetes))["replicas"] == 7
 
 
-@pytest.mark.parametrize("values", ["", EVERYTHING], ids=["defaults", "everything"])
+@pytest.mark.parametrize("values", [SECRET, EVERYTHING], ids=["secret", "everything"])
 def test_the_program_accepts_the_configuration(helm, tmp_path, authority, values):
     done = server_check(helm.template(values=values), authority.identity(), tmp_path)
     assert done.returncode == 0, done.stderr
@@ -456,11 +507,11 @@ def test_rotate_a_token_secret(helm, piko, tmp_path, authority):
     old, new = "0a" * 32, "0b" * 32
     names = {old: "${PIKO_UPSTREAM_SECRET}", new: "${NEW_SECRET}"}
     for keys in ([old], [old, new], [new, old], [new]):
-        values = {"tokens": {"upstream": {"hmacSecretKey": old if old in keys else new}}}
+        values = {"tokens": {"upstream": {"existingSecret": "", "hmacSecretKey": old if old in keys else new}}}
         if keys[1:]:
             values["extraEnv"] = [{"name": "NEW_SECRET", "value": new}]
             values["config"] = {"upstream": {"auth": {"hmac_secret_keys": [names[key] for key in keys]}}}
-        items = helm.template(values=json.dumps(values))
+        items = helm.template(values=[TOKENS, GOSSIP, json.dumps(values)])
         done = server_check(items, authority.identity(), tmp_path)
         assert done.returncode == 0, done.stderr
         auth = yaml.safe_load((tmp_path / "server.yaml").read_text())["upstream"]["auth"]
@@ -488,7 +539,28 @@ def test_the_manifests_are_up_to_date_and_valid(tmp_path):
     assert (tmp_path / "server.yaml").read_text() == text, "run docker/kubernetes/write"
     for version in KUBERNETES[1:]:
         check(objects(text), version)
-        check(objects((MANIFESTS / "agent.yaml").read_text()), version)
+        for name in ("agent.yaml", "ingress.yaml"):
+            check(objects((MANIFESTS / name).read_text()), version)
+
+
+def test_the_program_accepts_the_manifests(tmp_path, authority):
+    done = server_check(objects((MANIFESTS / "server.yaml").read_text()), authority.identity(), tmp_path)
+    assert done.returncode == 0, done.stderr
+
+    pod = objects((MANIFESTS / "agent.yaml").read_text())["Deployment", "hello"]["spec"]["template"]["spec"]
+    (tmp_path / "token").write_text("issued")
+    arguments = [part.replace("/agent/", f"{tmp_path}/") for part in pod["containers"][1]["args"]]
+    subprocess.run([binary(), *arguments, "--config.check"], check=True, timeout=20)
+
+
+def test_only_the_compose_demo_is_insecure():
+    files = [file for name in ("charts", "docker", "monitoring") for file in (ROOT / name).rglob("*")]
+    files = [file for file in files if file.is_file() and "templates" not in file.parts]
+    setting = re.compile(rb"^[^#\n]*(--insecure\b|PIKO_INSECURE|insecure: true)", re.MULTILINE)
+    assert [file for file in files if setting.search(file.read_bytes())] == [ROOT / "docker/compose.yaml"]
+
+    node = yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["services"]["node-1"]
+    subprocess.run([binary(), *node["command"].split(), "--config.check"], check=True, timeout=20)
 
 
 def offences(pod):
@@ -529,7 +601,7 @@ def test_the_agent_beside_a_service_is_ready_when_it_has_a_tunnel(piko, service,
     node = piko.server()
     port = free_port()
     (tmp_path / "token").write_text("none")
-    places = {"http://piko-internal:8001": node.upstream_url, "8080": service.addr, "/agent/token": str(tmp_path / "token")}
+    places = {"https://piko.example.com": node.upstream_url, "8080": service.addr, "/agent/token": str(tmp_path / "token")}
     arguments = agent["args"]
     for old, new in places.items():
         arguments = [part.replace(old, new) for part in arguments]
@@ -603,7 +675,7 @@ NETWORK = "piko-test-chart"
 @pytest.fixture
 def pods(containers, image, helm, tmp_path):
     repository, _, tag = image.rpartition(":")
-    items = helm.template(values=f"{{image: {{repository: {repository}, tag: {tag}}}, gossip: {{keys: [{KEY}]}}}}")
+    items = helm.template(values=[INSECURE, GOSSIP, f"image: {{repository: {repository}, tag: {tag}}}"])  # the load has no tokens
     pods = [Pod(containers, tmp_path, items, number) for number in range(nodes(items)["replicas"])]
     containers.run("podman", "network", "create", NETWORK)
     try:

@@ -8,7 +8,8 @@ import subprocess
 import offered
 import pytest
 import yaml
-from harness.helm import AGENTS, Helm, agent_check, nodes, objects, server_check
+from harness.builds import RELEASE_0_8_0
+from harness.helm import AGENTS, SECRET, Helm, agent_check, nodes, objects, server_check
 from harness.needs import require
 from harness.piko import ROOT
 
@@ -26,7 +27,8 @@ def helm(tmp_path):
 
 
 def values(name, **more):
-    return json.dumps(SETS[name]["values"] | more)
+    """Today's values for a set."""
+    return json.dumps(SETS[name]["values"] | ({"insecure": True} if SETS[name].get("open") else {}) | more)
 
 
 def ports(items):
@@ -50,13 +52,15 @@ def is_unique(elements):
 def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, authority, name, releases):
     chart = f"charts/{SETS[name].get('chart', 'piko')}"
     now = helm.template(chart=ROOT / chart, values=values(name))
+    if SETS[name].get("open"):
+        helm.refuse(values(name, insecure=False), "--is-upgrade")
     for release in SETS[name]["releases"][releases]:
         folder = tmp_path / release
         folder.mkdir()
         require("history")
         archive = subprocess.run(["git", "archive", release, chart], cwd=ROOT, capture_output=True, check=True).stdout
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-        before = helm.template(chart=folder / chart, values=values(name))
+        before = helm.template(chart=folder / chart, values=json.dumps(SETS[name]["values"]))
         # `helm upgrade --reuse-values` keeps the defaults of the old chart.
         shutil.copytree(ROOT / chart, folder / chart, dirs_exist_ok=True, ignore=shutil.ignore_patterns("values.yaml"))
         for after in (now, helm.template("--is-upgrade", chart=folder / chart, values=values(name))):
@@ -75,23 +79,18 @@ def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, 
     assert done.returncode == 0, done.stderr
 
 
-def test_the_manifest_needs_the_same_secret_and_admits_the_same_clients_as_that_of_0_2_0():
-    def access(text):
-        items = objects(text)
-        config = yaml.safe_load(items["ConfigMap", "piko"]["data"]["server.yaml"])
-        del config["cluster"]["join"]
-        return config, nodes(items)["template"]["spec"]["volumes"]
-
+def test_the_manifest_leaves_the_nodes_of_0_8_0_their_configuration():
+    """Kubernetes refuses to add volumes to their StatefulSet, but applies all other objects."""
     path = "docker/kubernetes/server.yaml"
     require("history")
-    before = subprocess.run(["git", "show", f"69a3162c:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
-    assert access((ROOT / path).read_text()) == access(before)
+    before = subprocess.run(["git", "show", f"{RELEASE_0_8_0}:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
+    assert set(objects(before)) - set(objects((ROOT / path).read_text())) == {("ConfigMap", "piko")}
 
 
 def test_the_service_monitor_keeps_the_job_and_applies_the_rules_of_the_user_last(helm):
     own = {"relabelings": [{"targetLabel": "job", "replacement": "tunnels"}],
            "metricRelabelings": [{"sourceLabels": ["exported_endpoint"], "targetLabel": "endpoint"}]}
-    items = helm.template(values=json.dumps({"serviceMonitor": {"enabled": True, "endpoint": own}}))
+    items = helm.template(values=[SECRET, json.dumps({"serviceMonitor": {"enabled": True, "endpoint": own}})])
     monitor = items["ServiceMonitor", "web-piko"]["spec"]
     [endpoint] = monitor["endpoints"]
     assert "jobLabel" not in monitor and "honorLabels" not in endpoint, "queries use the job and exported_endpoint"
@@ -105,19 +104,6 @@ def test_only_an_explicit_value_publishes_the_ports_of_the_configuration(helm, k
         items = helm.template(values=values("config.ports with a load balancer", **more, **explicit))
         assert balanced(items) == expected
         assert ("5432" in json.dumps(items["NetworkPolicy", "web-piko"])) == bool(explicit)
-
-
-@pytest.mark.parametrize(("annotation", "value", "is_internal"), [
-    ("networking.gke.io/load-balancer-type", "Internal", True),
-    ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internal", True),
-    ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", False),
-    ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", False),
-    ("team", "internal", False),
-])
-def test_only_an_internal_load_balancer_needs_no_tokens(helm, annotation, value, is_internal):
-    service = {"type": "LoadBalancer", "annotations": {annotation: value}}
-    done = helm.run("template", "web", ROOT / "charts/piko", values=json.dumps({"service": service}))
-    assert done.returncode == 0 if is_internal else "tokens.upstream: expected a secret" in done.stderr
 
 
 @pytest.mark.parametrize("tag", ["0.1.0", "build-17"])

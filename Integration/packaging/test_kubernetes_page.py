@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import yaml
 from harness.certificates import Authority
-from harness.helm import AGENTS, CHART, Helm, agent_check, nodes, objects, server_check
+from harness.helm import AGENTS, CHART, SECRET, Helm, agent_check, nodes, objects, server_check
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 
@@ -28,7 +28,6 @@ BASES = ["piko", "public"]
 ADDED = [name for name in VALUES if name not in [*BASES, "agents"]]
 # An ingress controller has the certificate itself, and a gateway replaces the ingress.
 UNFIT = [("piko", "certificate"), ("public", "gateway")]
-SECRET = "secret: {existingSecret: piko-secret}"  # `helm install` generates it
 
 
 @pytest.fixture
@@ -79,7 +78,7 @@ def test_the_commands_use_values_that_exist(helm: Helm) -> None:
     commands = re.findall(r"^helm (?:install|upgrade) piko ./charts/piko(.*(?:\\\n.*)*)", pages, re.MULTILINE)
     assert len(commands) > 5
     flags = [re.findall(r"--set=\S+", command.replace("--set ", "--set=")) for command in commands]
-    assert nodes(helm.template(*[flag for command in flags for flag in command]))
+    assert nodes(helm.template(*[flag for command in flags for flag in command], values=SECRET))
 
 
 def test_grpc_has_a_backend_with_http2_and_other_requests_do_not(helm: Helm) -> None:

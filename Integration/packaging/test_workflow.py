@@ -7,7 +7,7 @@ import pathlib
 import subprocess
 
 import pytest
-from harness.helm import Helm
+from harness.helm import SECRET, Helm
 from harness.piko import ROOT
 from harness.workflow import Workflow
 
@@ -44,7 +44,7 @@ def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_
     assert pushed.endswith(f"/vendor/piko:{VERSION}")
     uploaded = (tmp_path / "bin/gh.words").read_text().split()
     assert {f"dist/{name}" for name in [*FILES, "SHA256SUMS.sig"]} <= set(uploaded)
-    for chart, values in {"piko": "", "piko-agent": "url: http://piko:8001"}.items():
+    for chart, values in {"piko": SECRET, "piko-agent": "url: http://piko:8001"}.items():
         name = f"{chart}-{VERSION}.tgz"
         assert f"dist/{name}" in uploaded and name in (tmp_path / "dist/SHA256SUMS").read_text()
         items = Helm(tmp_path).template(chart=tmp_path / "dist" / name, values=values)

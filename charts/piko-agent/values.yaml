@@ -6,6 +6,8 @@ url: ""
 # The token for the servers. Set existingSecret, a secret with the data key `token`, or the token itself in value.
 # Agents read it again for each connection.
 token: {existingSecret: "", value: ""}
+# Permits a token with an http:// URL, as in a service mesh that encrypts. It sets the variable PIKO_INSECURE.
+insecure: false
 
 # Each Service of the release's namespace with the label piko/expose=true becomes an endpoint. For this, the agents get
 # permission to list and watch Services there, and to write Events about them.

@@ -62,7 +62,11 @@ initContainers: []
 # More objects, such as a certificate for cert-manager.
 extraObjects: []
 
-# The one secret (secret_file): all ports require tokens, and gossip is encrypted. Needs piko 0.3.0 or later.
+# Permits ports without authentication, weak keys, and a new release without a volume. It sets the variable PIKO_INSECURE.
+insecure: false
+
+# The one secret (secret_file): all ports require tokens, and the nodes encrypt what they send to each other. Without it,
+# each port needs keys of its own: see `gossip` and `tokens`. Needs piko 0.3.0 or later.
 secret:
   # `helm install` generates the Secret RELEASE-secret. Upgrades, rollbacks and `helm uninstall` leave it as it is.
   create: false
@@ -102,7 +106,7 @@ service:
   # ClusterIP, NodePort or LoadBalancer.
   type: ClusterIP
   # Keeps the ports of `server` off this service, unless `tls` gives them a certificate. Pods reach them at
-  # RELEASE-internal. Default: true for a LoadBalancer with `domain` and `secret`, otherwise false.
+  # RELEASE-internal. Default: true for a LoadBalancer with `domain`, unless it has `insecure` and no `secret`.
   httpsOnly: null
   annotations: {}
   # More keys of the service's spec, such as loadBalancerClass or loadBalancerSourceRanges. They replace those of the
@@ -125,8 +129,7 @@ domain: ""
 # Custom domains of endpoints, such as {host: shop.example.com, endpoint: my-shop, tlsSecret: shop-tls}. The secret has the
 # certificate for the name. You do not need it if the nodes get their certificates themselves.
 hosts: []
-# Agents outside the Kubernetes cluster can connect to https://DOMAIN. Set `secret` first: without tokens,
-# any host can serve endpoints.
+# The ingress or gateway routes agents too, so they can connect to https://DOMAIN.
 publicAgents: false
 # Publishes the ports of config.ports on a LoadBalancer or NodePort service, and opens them in the network policy. They
 # require no token: restrict them with an IP allowlist (`networks` in config.access).
@@ -155,7 +158,7 @@ gateway:
 
 # A volume for each node, for state that must survive a restart of the whole cluster: certificates and revocations.
 persistence:
-  # Only a new release can have this. Kubernetes does not allow changing it later.
+  # `helm install` requires this or existingClaim. Kubernetes does not allow changing it later.
   enabled: false
   # Instead, also for an old release: a claim for one volume that all nodes can write (ReadWriteMany).
   existingClaim: ""

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: MIT
 # A web service with an agent beside it: clients reach it as the endpoint `hello`. Replace the container `web` by yours.
-# The agent's token is in a Secret. If the servers require no tokens, any text will do:
-#   kubectl create secret generic hello-agent --from-literal=token=TOKEN
+# Set the servers' URL, and put the agent's token into a Secret:
+#   kubectl exec piko-0 -- /piko token agent hello --name hello --expiry 1y |
+#     kubectl create secret generic hello-agent --from-file=token=/dev/stdin
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -41,7 +42,7 @@ spec:
             - http
             - hello
             - "8080"
-            - --connect.url=http://piko-internal:8001
+            - --connect.url=https://piko.example.com
             - --connect.token-file=/agent/token
             - --grace-period=10s
             - --server.enabled

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: MIT
 # Three piko servers without Helm. Made from charts/piko by docker/kubernetes/write; do not edit. Set your image, then:
-#   kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
+#   openssl rand -hex 32 | kubectl create secret generic piko-secret --from-file=secret=/dev/stdin
 #   kubectl apply -f server.yaml
-# No port requires a token, so every pod can connect. For private servers, see docs/use-cases/kubernetes.md.
+# All ports require tokens. Agents and clients connect through ingress.yaml.
+# A StatefulSet cannot gain volumes. If yours has none, first run: kubectl delete statefulset piko
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -33,7 +34,7 @@ automountServiceAccountToken: false
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: piko
+  name: piko-config
   labels:
     app.kubernetes.io/name: piko
     app.kubernetes.io/instance: piko
@@ -42,11 +43,13 @@ data:
   server.yaml: |
     admin:
       bind_addr: :8002
+      hosts:
+      - piko-internal.$POD_NAMESPACE
+      - piko.$POD_NAMESPACE
     cluster:
       gossip:
         accept_unsealed: false
         bind_addr: :8003
-        keys: [$PIKO_GOSSIP_KEYS]
       join:
       - piko-join:8003
       - piko-nodes:8003
@@ -54,6 +57,8 @@ data:
     grace_period: 60s
     proxy:
       bind_addr: :8000
+    secret_file: /piko-secrets/secret
+    state_dir: /var/lib/piko
     upstream:
       bind_addr: :8001
 ---
@@ -165,11 +170,19 @@ spec:
       app.kubernetes.io/instance: piko
   serviceName: piko
   podManagementPolicy: Parallel
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 1Gi
   minReadySeconds: 5
   template:
     metadata:
       annotations:
-        checksum/config: 66330e5ec842f49a7c7714720768aecd341f6fca
+        checksum/config: 14930483ed33d480139ea9393f8cc12032d1851e
       labels:
         app.kubernetes.io/name: piko
         app.kubernetes.io/instance: piko
@@ -180,6 +193,7 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 70
       securityContext:
+        fsGroup: 65532
         runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
@@ -198,7 +212,10 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - {name: PIKO_GOSSIP_KEYS_FILE, value: /piko-secrets/PIKO_GOSSIP_KEYS}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
           ports:
             - {name: admin, containerPort: 8002}
             - {name: proxy, containerPort: 8000}
@@ -235,11 +252,12 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
             - {name: piko-secrets, mountPath: /piko-secrets, readOnly: true}
+            - {name: state, mountPath: /var/lib/piko}
       volumes:
         - name: config
           configMap:
-            name: piko
+            name: piko-config
         - name: piko-secrets
           projected:
             sources:
-              - secret: {name: piko-gossip, items: [{key: keys, path: PIKO_GOSSIP_KEYS}]}
+              - secret: {name: piko-secret, items: [{key: secret, path: secret}]}

@@ -44,3 +44,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 {{- mustMergeOverwrite $own (deepCopy .Values.config) | toYaml }}
 {{- end }}
+
+{{- /* Refuses agents that would exit, because they would send their token in clear to another machine. */ -}}
+{{- define "agent.checkSafety" -}}
+{{- $config := include "agent.config" . | fromYaml }}
+{{- $flags := join " " .Values.extraArgs }}
+{{- $hasToken := or $config.connect.token $config.connect.token_file (contains "--connect.token" $flags) }}
+{{- $isInsecure := or .Values.insecure $config.insecure (regexMatch "--insecure(=true)?( |$)" $flags) }}
+{{- range .Values.extraEnv }}
+{{- $hasToken = or $hasToken (hasPrefix "PIKO_CONNECT_TOKEN" .name) }}
+{{- $isInsecure = or $isInsecure (and (eq .name "PIKO_INSECURE") (has (toString .value) (list "1" "true"))) }}
+{{- end }}
+{{- $url := lower $config.connect.url }}
+{{- $isPlain := regexMatch "^((http|ws)://|[^/]+:80(/|$))" $url }}
+{{- $isLocal := regexMatch "^([a-z]+://)?(([^/]+\\.)?localhost|127\\.[0-9.]+|\\[::1\\])(:|/|$)" $url }}
+{{- if and $hasToken $isPlain (not $isLocal) (not $isInsecure) }}
+{{- fail (printf "url: the token would travel in clear to %s. Use an https:// URL. To allow it: insecure=true" $config.connect.url) }}
+{{- end }}
+{{- end }}

@@ -5,6 +5,7 @@
 {{- if not (or $config.listeners .Values.findServices) }}
 {{- fail "listeners: expected at least one, such as {endpoint_id: my-app, addr: \"http://my-app:80\"}, or findServices" }}
 {{- end }}
+{{- include "agent.checkSafety" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -124,7 +125,12 @@ spec:
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          {{- with .Values.extraEnv }}
+          {{- $env := .Values.extraEnv }}
+          {{- /* A variable, because versions before 0.10.0 refuse the key. */}}
+          {{- if and .Values.insecure (not (contains "\"PIKO_INSECURE\"" (toJson $env))) }}
+          {{- $env = prepend (default list $env) (dict "name" "PIKO_INSECURE" "value" "1") }}
+          {{- end }}
+          {{- with $env }}
           env:
             {{- toYaml . | nindent 12 }}
           {{- end }}

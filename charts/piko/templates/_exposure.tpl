@@ -45,7 +45,8 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- define "piko.httpsOnly" -}}
 {{- if kindIs "bool" .Values.service.httpsOnly }}
 {{- if .Values.service.httpsOnly }}true{{ end }}
-{{- else if and (include "piko.secret" .) .Values.domain (eq .Values.service.type "LoadBalancer") }}true
+{{- else if and .Values.domain (eq .Values.service.type "LoadBalancer") }}
+{{- if or (include "piko.secret" .) (not (include "piko.isInsecure" .)) }}true{{ end }}
 {{- end }}
 {{- end }}
 
@@ -56,20 +57,8 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- if or (include "piko.secret" .) (include "piko.tokenSecret" (list . "upstream")) $isConfigured }}true{{ end }}
 {{- end }}
 
-{{- /* Whether the load balancer is restricted to some networks, or internal by the annotation of its cloud. */ -}}
-{{- define "piko.isPrivate" -}}
-{{- if (.Values.service.spec).loadBalancerSourceRanges }}true{{ end }}
-{{- range $name, $value := .Values.service.annotations }}
-{{- $line := printf "%s=%v" $name $value | lower }}
-{{- if regexMatch "load-?balancer.*(type|scheme|network)=(internal|intranet|private)$" $line }}true{{ end }}
-{{- if regexMatch "(balancer-internal|internal-load-balancer|disable-public-network)=(true|0\\.0\\.0\\.0/0)$" $line }}true{{ end }}
-{{- if regexMatch "/load-balancer-source-ranges=.+" $line }}true{{ end }}
-{{- end }}
-{{- end }}
-
-{{- /* Refuses values that would leave the cluster closed, or open to everybody. */ -}}
+{{- /* Refuses values that cannot work, or would open a closed release. */ -}}
 {{- define "piko.check" -}}
-{{- $isPublic := and (eq .Values.service.type "LoadBalancer") (not (include "piko.isPrivate" .)) }}
 {{- $isNew := and .Release.IsInstall (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "piko.fullname" .))) }}
 {{- /* Kubernetes accepts such a StatefulSet, but cannot label its pods. */}}
 {{- if and $isNew (gt (len (include "piko.fullname" .)) 52) }}
@@ -77,9 +66,6 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- end }}
 {{- if and (not .Values.image.digest) (regexMatch ":[^/]*$" .Values.image.repository) }}
 {{- fail (printf "image.repository: expected no tag in %q; set image.tag" .Values.image.repository) }}
-{{- end }}
-{{- if and $isPublic $isNew (not (include "piko.knowsAgents" .)) }}
-{{- fail "tokens.upstream: expected a secret, since the load balancer lets any host serve endpoints; or set secret.create, or an IP allowlist in service.spec.loadBalancerSourceRanges" }}
 {{- end }}
 {{- if and (include "piko.domainError" .) (or (include "piko.httpsOnly" .) (not (include "piko.mayIgnoreDomain" .))) }}
 {{- fail (include "piko.domainError" .) }}

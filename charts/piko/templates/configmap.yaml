@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 # The configuration file of the nodes.
+{{- include "piko.checkSafety" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

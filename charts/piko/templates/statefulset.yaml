@@ -109,6 +109,10 @@ spec:
               valueFrom: {secretKeyRef: {name: {{ $from.secret }}, key: {{ $from.key }}}}
             {{- end }}
             {{- end }}
+            {{- if and .Values.insecure (not (contains "\"PIKO_INSECURE\"" (toJson .Values.extraEnv))) }}
+            # A variable, because versions before 0.10.0 refuse the key.
+            - {name: PIKO_INSECURE, value: "1"}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
