@@ -11,7 +11,16 @@ from typing import Any
 import pytest
 import yaml
 from harness.certificates import Authority
-from harness.helm import AGENTS, CHART, SECRET, Helm, agent_check, nodes, objects, server_check
+from harness.helm import (
+    AGENTS,
+    CHART,
+    SECRET,
+    Helm,
+    agent_check,
+    nodes,
+    objects,
+    server_check,
+)
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 
