@@ -70,7 +70,7 @@ def test_a_key_set_can_be_added_beside_the_secret(piko, tmp_path):
     (tmp_path / "keys").write_bytes(key_set(one=key))
     server.settings["proxy"]["auth"] = {"jwks": {"endpoint": f"file://{tmp_path}/keys"}, "issuer": "corp"}
     assert server.reload() is None
-    for good in (held, server.token("client", "*"), token({"iss": "corp"}, key, "ES256", "one")):
+    for good in (held, server.token("client", "*"), token({"iss": "corp", "piko": {"endpoints": ["*"]}}, key, "ES256", "one")):
         assert server.accepts(good) == ["proxy"]
     for bad in (token({"iss": "other"}, key, "ES256", "one"), token({"iss": "corp"}, derived(NEW, "proxy"))):
         assert server.accepts(bad) == []

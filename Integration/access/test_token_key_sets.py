@@ -21,6 +21,7 @@ from peer.websocket import Refused
 
 pytestmark = pytest.mark.usefixtures("own_tokens")
 A, B, C = rsa_key(), ec_key(), rsa_key()
+WEB = {"endpoints": ["web", "nobody"]}
 
 
 @pytest.fixture
@@ -40,6 +41,8 @@ def site(piko, service):
 
 
 def signed(key, kid, **claims):
+    """A claim that is None is left out."""
+    claims = {name: value for name, value in {"piko": WEB, **claims}.items() if value is not None}
     return token(claims, key, "RS256" if key in (A, C) else "ES256", kid)
 
 
@@ -63,7 +66,7 @@ def test_a_key_set_as_kubernetes_serves_it_and_an_algorithm_as_rfc_9864_names_it
     key = Ed25519PrivateKey.generate()
     with Issuer(key_set(e=key).replace(b"{", b'{"alg": "Ed25519", ', 2).replace(b'{"alg": "Ed25519", ', b"{", 1),
                 media="application/jwk-set+json") as issuer:
-        text = f"{part({'alg': 'Ed25519', 'kid': 'e'})}.{part({})}"
+        text = f"{part({'alg': 'Ed25519', 'kid': 'e'})}.{part({'piko': WEB})}"
         assert site(issuer.url)(f"{text}.{part(key.sign(text.encode()))}").body == b"hello"
 
 
@@ -154,11 +157,10 @@ def test_sighup_keeps_the_keys_of_an_issuer_that_is_down(site, tmp_path):
     ask.node.signal(signal.SIGHUP)
     eventually(lambda: fetch(ask.node.admin, "admin", "/metrics").status == 401, 10)
     assert ask(signed(A, "a", iss="new to the node")).status == 200
-    file.write_text("admin: {auth: {hmac_secret_key: another}}\nproxy: {auth: {require_endpoints: true}}")
+    assert ask(signed(A, "a", piko=None)).status == 401
+    file.write_text(file.read_text() + "\nproxy: {auth: {require_endpoints: false}}")
     ask.node.signal(signal.SIGHUP)
-    eventually(lambda: ask(signed(A, "a")).status == 401, 10)
-    assert error(ask(signed(A, "a"))) == (401, "endpoint not permitted")
-    assert ask(signed(A, "a", piko={"endpoints": ["web"]})).status == 200
+    eventually(lambda: ask(signed(A, "a", piko=None)).status == 200, 10)
 
 
 @pytest.mark.parametrize(
@@ -310,7 +312,7 @@ def test_agents_and_operators_are_verified_by_sets_too(piko):
     with Issuer(key_set(a=A)) as issuer:
         node = piko.server("--upstream.auth.jwks.endpoint", issuer.url, "--admin.auth.jwks.endpoint", issuer.url)
         with FakeAgent(node.upstream, "web", reply(), headers=[bearer(signed(A, "a"))]):
-            assert fetch(node.admin, "admin", "/metrics", headers=[bearer(signed(A, "a"))]).status == 200
+            assert fetch(node.admin, "admin", "/metrics", headers=[bearer(signed(A, "a", piko={"scope": "read"}))]).status == 200
         with pytest.raises(Refused):
             FakeAgent(node.upstream, "web", reply(), headers=[bearer(signed(C, "a"))])
 

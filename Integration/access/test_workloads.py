@@ -21,7 +21,6 @@ pytestmark = [
     pytest.mark.plain("the backend of the tests speaks plain HTTP"),
 ]
 POD = "system:serviceaccount:shop:caf\u00e9"
-GITHUB = "https://token.actions.githubusercontent.com"
 DENIED = (401, "endpoint not permitted")
 INVALID = (401, "invalid token")
 
@@ -118,7 +117,8 @@ def test_clusters_with_one_issuer_name_have_their_own_keys(start, tmp_path):
 def test_a_port_keeps_its_own_audience_at_the_issuer_of_a_workload(start, platform):
     own = {"jwks": {"endpoint": f"{platform.url}/keys"}, "issuer": platform.url, "audience": "clients"}
     server = start(platform.entry(reach=["orders"]), proxy={"auth": own})
-    assert ask(server, platform.sign("ann", aud="clients"), "payroll") == ask(server, platform.sign()) == 200
+    assert ask(server, platform.sign("ann", aud="clients", piko={"endpoints": ["payroll"]}), "payroll") == 200
+    assert ask(server, platform.sign()) == 200
     assert ask(server, platform.sign(), "payroll") == DENIED
 
 
@@ -297,31 +297,7 @@ def test_the_check_warns_of_a_subject_that_the_next_owner_of_a_name_gets(piko, t
     assert (status, "use ids" in log) == (0, warns), log
 
 
-@pytest.mark.parametrize("port, auth, warning", [
-    *(("proxy", {"issuer": issuer}, "gets every endpoint") for issuer in (
-        GITHUB, "https://gitlab.com", "accounts.google.com", "https://login.microsoftonline.com/0/v2.0",
-        "https://sts.windows.net/9188040d-6c67-4c5b-b112-36a304b66dad/", "https://agent.buildkite.com")),
-    ("admin", {"issuer": "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0"}, None),
-    ("upstream", {"issuer": GITHUB}, "gets every endpoint"),
-    ("admin", {"issuer": GITHUB, "require_endpoints": True}, "can operate the server"),
-    ("proxy", {"issuer": GITHUB, "require_endpoints": True}, None),
-    ("proxy", {"issuer": "https://gitlab.com.example.com"}, None),
-    ("proxy", {"audience": None}, "set audience"),
-])
-def test_the_check_warns_of_a_shared_issuer_and_passes(piko, tmp_path, platform, port, auth, warning):
-    auth = {"jwks": {"endpoint": f"{platform.url}/keys"}, "audience": AUDIENCE, **auth}
-    status, log = check(piko, tmp_path, **{port: {"auth": {key: value for key, value in auth.items() if value}}})
-    assert status == 0 and (warning in log if warning else f"{port}.auth" not in log), log
-
-
-def test_a_shared_issuer_is_logged_and_is_a_problem_until_endpoints_are_required(start, platform):
-    auth = {"jwks": {"endpoint": f"{platform.url}/keys"}, "issuer": GITHUB, "audience": AUDIENCE}
-    server, stranger = start(proxy={"auth": auth}), platform.sign("repo:other/app:pull_request", iss=GITHUB)
-    assert ask(server, stranger) == 200
-    assert server.node.wait_line(lambda line: line["msg"] == "shared issuer")["level"] == "warn"
-    [problem] = eventually(lambda: problems(server))
-    assert problem["kind"] == "access_open" and "require_endpoints" in problem["advice"]
-
-    server.configure(proxy={"auth": {**auth, "require_endpoints": True}})
-    assert ask(server, stranger) == DENIED
-    eventually(lambda: not problems(server))
+@pytest.mark.parametrize("audience", [{}, {"audience": AUDIENCE}])
+def test_the_check_warns_of_a_key_set_without_an_audience(piko, tmp_path, platform, audience):
+    status, log = check(piko, tmp_path, proxy={"auth": {"jwks": {"endpoint": f"{platform.url}/keys"}, **audience}})
+    assert (status, "set audience" in log) == (0, not audience), log

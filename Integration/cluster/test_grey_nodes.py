@@ -127,7 +127,7 @@ def test_a_node_that_restarts_while_the_key_set_hangs_gets_no_requests(deploymen
         node.restart()
         deployment.settle()
 
-    held = token({"sub": "ann"}, key, "RS256", "one")
+    held = token({"sub": "ann", "piko": {"endpoints": ["*"]}}, key, "RS256", "one")
     for node in deployment.nodes[:2]:
         responds.clear()
         node.stop()

@@ -297,7 +297,7 @@ def test_the_key_set_lacks_the_new_key_of_the_issuer(piko, service):
         stage.serve("http", "shop", service.addr)
 
         def client(key, name, status):
-            held = token({"sub": "backend"}, key, "ES256", name)
+            held = token({"sub": "backend", "piko": {"endpoints": ["shop"]}}, key, "ES256", name)
             assert fetch(stage.front.node.proxy, "shop", headers=[bearer(held)]).status == status
 
         stage.run(lambda: client(old, "old", 200), 6)

@@ -107,7 +107,7 @@ package final class PortTokens: Sendable {
 
     /// Whether today's keys and rules accept a token, apart from its times. Verifies it on the calling thread.
     package func stillAccepts(_ grant: TokenGrant, tenant: String) -> Bool {
-        (try? authority(tenant: tenant, token: grant.token))?.formerGrant(of: grant.token) != nil
+        (try? authority(tenant: tenant, token: grant.token))?.formerGrant(of: grant.token)?.lacksClaim == false
     }
 
     /// Records that a client or an operator has sent a token.
@@ -178,8 +178,11 @@ package final class PortTokens: Sendable {
         var new = Authorities(areForPeople: areForPeople)
         if auth.isEnabled { new.own = try authority(auth, "\(port).auth", insteadOf: old.own) }
         for (index, tenant) in tenants.enumerated() {
+            // A tenant's `endpoints` confine the tokens of its key set, so they need no claim.
+            var section = tenant.auth
+            section.requireEndpoints = section.requireEndpoints ?? false
             new.tenants[tenant.id] = try authority(
-                tenant.auth, "\(port).tenants[\(index)].auth", insteadOf: old.tenants[tenant.id])
+                section, "\(port).tenants[\(index)].auth", insteadOf: old.tenants[tenant.id])
         }
 
         new.workloads = WorkloadAuthorities(workloads, replacing: old.workloads)

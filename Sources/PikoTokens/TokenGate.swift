@@ -168,7 +168,7 @@ package final class TokenGate {
     package func owner(of head: RequestHead, refusedFor fault: TokenFault?) -> TokenIdentifiers? {
         switch fault {
         case .expired: return formerGrant(head)?.bearer
-        case .revoked, .removedTenant, .notPermitted:
+        case .revoked, .removedTenant, .notPermitted, .missingClaim:
             return head.sentToken.flatMap { cache.find($0.token, tenant: $0.tenant) }?.bearer
         default: return nil
         }

@@ -97,6 +97,7 @@ package struct TokenVerifier: Sendable {
             // These describe the key set's issuer. Tokens from before it was added stay valid.
             rules.audience = ""
             rules.issuer = ""
+            rules.requiresClaim = false
         }
         switch rules.grant(claims, now: now) {
         case .success(let grant): return .granted(grant)

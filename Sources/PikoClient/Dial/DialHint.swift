@@ -259,6 +259,7 @@ private struct DialHint {
             "get a new token, and save it with 'piko login --connect.token-file FILE'"
         case .expired: "get a new token, for example with 'piko token'"
         case .notPermitted: token.hint(forDenied: endpoint, at: port)
+        case .missingClaim: "get a token with that claim, or set require_endpoints: false on the server"
         case .revoked:
             "ask the operator of the server: 'piko server revoke' has revoked this token"
                 + (token.subject.map(Self.textOfRevokedSubject) ?? "")

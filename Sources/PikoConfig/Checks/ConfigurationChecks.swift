@@ -150,7 +150,7 @@ extension AuthConfiguration {
     private var ruleOfClaims: String? {
         if !audience.isEmpty { return "audience" }
         if !issuer.isEmpty { return "issuer" }
-        return requireEndpoints ? "require_endpoints" : nil
+        return requireEndpoints == true ? "require_endpoints" : nil
     }
 }
 

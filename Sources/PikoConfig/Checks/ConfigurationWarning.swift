@@ -9,7 +9,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
         case portPair, hostFromFile
         case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
         case overlappingTenants, openUpstreamPort, rawSecret, unusedFile
-        case sharedIssuer, missingAudience, reassignableSubject, plainKeySet
+        case missingAudience, reassignableSubject, plainKeySet
 
         /// The message of the log line.
         public var title: StaticString {
@@ -32,7 +32,6 @@ public struct ConfigurationWarning: Equatable, Sendable {
             case .plainLogin: "login without TLS"
             case .closedPort: "port that nobody can use"
             case .hostWithoutTLS: "name without HTTPS"
-            case .sharedIssuer: "shared issuer"
             case .missingAudience: "JWKS without audience"
             case .reassignableSubject: "subject without ids"
             case .plainKeySet: "JWKS without TLS"

@@ -81,10 +81,11 @@ enum SharedKeys {
             ),
             .init("leeway", \.leeway, .duration, "Allowed clock skew when token times are checked."),
             .init(
-                "require_endpoints", \.requireEndpoints, .boolean,
+                "require_endpoints", \.requireEndpoints, .optionalBoolean,
                 """
-                Not for the admin port. Deny tokens that have neither a piko.endpoints nor a piko.tenant claim. By \
-                default, they permit all endpoints (if signed with a tenant's key: all of that tenant's).
+                Whether a token needs a piko claim, such as piko.endpoints. Without one, it permits all endpoints (if \
+                signed with a tenant's key: all of that tenant's). On the admin port, this applies only to a JWKS. \
+                Default: true for tokens of a port's JWKS, otherwise false.
                 """),
         ]
         return (keys + jwksKeys.under("jwks", \.jwks)).live()

@@ -106,6 +106,16 @@ extension ValueType<Bool> {
     }
 }
 
+extension ValueType<Bool?> {
+    /// A boolean whose default depends on other keys.
+    static var optionalBoolean: Self {
+        let type: ValueType<Bool> = .boolean
+        return Self(
+            type.placeholder, type.expected, read: { type.read([$0]).map(Optional.some) },
+            write: { $0.map(type.write) ?? "" })
+    }
+}
+
 extension ValueType<String> {
     static var text: Self { Self("TEXT", "a text", read: { $0 }, write: { $0 }) }
 

@@ -70,6 +70,7 @@ final class AdminAuthorizer {
         let text: String? =
             switch denial {
             case .otherToken: "token for endpoints only"
+            case .missingClaim: "token without the claim piko.scope"
             case .otherPerson, .closed: "admin.allow does not name \(grant.name)"
             case .revoked where grant.identity != nil: "locked out"
             default: nil

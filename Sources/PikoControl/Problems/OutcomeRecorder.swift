@@ -177,7 +177,8 @@ final class OutcomeRecorder {
             caller = AuthenticatedCaller(name: callerName(of: grant), names: grant.names.map(\.text))
         }
         if caller == nil {
-            let owner = error.tokenFault == .notPermitted ? gate.owner(of: head, refusedFor: .notPermitted) : nil
+            let isVerified = error.tokenFault == .notPermitted || error.tokenFault == .missingClaim
+            let owner = isVerified ? gate.owner(of: head, refusedFor: .notPermitted) : nil
             let name = owner?.name ?? client.user
             caller = name.isEmpty ? nil : AuthenticatedCaller(name: name, names: [name])
         }

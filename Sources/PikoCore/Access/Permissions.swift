@@ -54,6 +54,8 @@ public enum DenialReason: Error, CaseIterable, Sendable {
     case expired
     /// The token does not permit the action.
     case otherToken
+    /// The token permits nothing, because it lacks the `piko` claim.
+    case missingClaim
     /// The rule does not name the person.
     case otherPerson
     /// The token names a tenant that does not exist, or that this node does not know yet.
@@ -65,6 +67,7 @@ extension TokenFault {
         switch denial {
         case .unidentified: self = .missing
         case .revoked: self = .revoked
+        case .missingClaim: self = .missingClaim
         case .unknownTenant: self = .unknownTenant
         case .unreadTenants: self = .tenantsUnavailable
         case .expired, .loggedOut: self = .expired
@@ -221,6 +224,7 @@ public struct Permissions: Sendable {
         // Revocation is checked before expiry, because a device may renew a token that has only expired.
         if revocations.isRevoked(principal.names ?? grant.names) { throw .revoked }
         if let denial = revocations.denialReason(forTenantOf: grant.bearer) { throw denial }
+        if grant.lacksClaim { throw .missingClaim }
 
         guard now < (principal.isConnected ? grant.disconnect : grant.end) else { throw .expired }
         if let identity = grant.identity, revocations.hasLoggedOut(identity) { throw .loggedOut }

@@ -41,6 +41,8 @@ public struct TokenRules: Sendable, Equatable {
     public var leeway = TimeAmount.zero
     /// A token without endpoints permits none, instead of all.
     public var requiresEndpoints = false
+    /// A token permits only what its `piko` claim names, on the admin port too.
+    public var requiresClaim = false
     public var disconnectsAtExpiry = true
 
     public init() {}
@@ -49,7 +51,8 @@ public struct TokenRules: Sendable, Equatable {
         audience = configuration.audience
         issuer = configuration.issuer
         leeway = TimeAmount(configuration.leeway)
-        requiresEndpoints = configuration.requireEndpoints
+        requiresEndpoints = configuration.requireEndpoints == true
+        requiresClaim = configuration.requiresClaim
         disconnectsAtExpiry = !configuration.disableDisconnectOnExpiry
     }
 
@@ -84,6 +87,8 @@ public final class TokenGrant: Sendable {
     /// Whether the token opens the admin port. One that names endpoints is for agents and clients only, even if the
     /// list is empty, unless it has a scope.
     public let permitsAdmin: Bool
+    /// Whether the token needs a `piko` claim, and names nothing in it.
+    public let lacksClaim: Bool
     public let scope: AdminScope?
     public let bearer: TokenIdentifiers
     /// Those under which the bearer can be locked out.
@@ -108,6 +113,7 @@ public final class TokenGrant: Sendable {
         warningStart = .distantFuture
         token = []
         permitsAdmin = false
+        lacksClaim = false
         scope = nil
         endpoints = []
         patterns = []
@@ -140,11 +146,15 @@ public final class TokenGrant: Sendable {
         scope = claims.scope.flatMap { AdminScope(rawValue: $0) }
         // With a tenant or a scope, an empty list only makes older nodes refuse the token.
         let namesNone = endpoints?.isEmpty ?? true
-        permitsAdmin = bearer.tenant == nil && (claims.scope == nil ? endpoints == nil : scope != nil && namesNone)
+        let isUnrestricted = endpoints == nil && !rules.requiresClaim
+        permitsAdmin = bearer.tenant == nil && (claims.scope == nil ? isUnrestricted : scope != nil && namesNone)
+        lacksClaim =
+            rules.requiresClaim && endpoints == nil && claims.bearer.tenant == nil && claims.scope == nil
+            && claims.device == nil
         self.endpoints = claims.scope == nil ? endpoints ?? [] : []
         patterns = self.endpoints.filter { $0.hasSuffix("*") }.compactMap { EndpointPattern($0) }
         permitsAll =
-            claims.scope == nil && (bearer.tenant == nil ? endpoints == nil && !rules.requiresEndpoints : namesNone)
+            claims.scope == nil && (bearer.tenant == nil ? isUnrestricted && !rules.requiresEndpoints : namesNone)
     }
 
     /// Whether the token permits listening on the endpoint or connecting to it. Case-sensitive. A token for shop is

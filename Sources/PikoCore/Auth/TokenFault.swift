@@ -32,6 +32,8 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     /// The token names the issuer of a workload, but no entry has its subject or its audience. Clients and counters get
     /// these two as `notPermitted`.
     case unlistedSubject, unlistedAudience
+    /// A key set has verified the token, but its `piko` claim names nothing. Counters get it as `notPermitted`.
+    case missingClaim
 
     /// The faults that clients and counters can tell apart.
     public static var disclosedCases: [TokenFault] { allCases.filter { $0.disclosed == $0 } }
@@ -40,7 +42,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     public var disclosed: TokenFault {
         switch self {
         case .badSignature, .unknownKey, .notYetValid, .otherAudience: .invalid
-        case .unlistedSubject, .unlistedAudience: .notPermitted
+        case .unlistedSubject, .unlistedAudience, .missingClaim: .notPermitted
         default: self
         }
     }
@@ -72,6 +74,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .expired: "expired token"
         case .unknownTenant: "unknown tenant"
         case .notPermitted, .unlistedSubject, .unlistedAudience: "endpoint not permitted"
+        case .missingClaim: "token without the claim piko.endpoints"
         case .keysUnavailable: "token keys unavailable"
         case .overloaded: "too many tokens at once"
         case .revoked: "revoked token"
@@ -90,7 +93,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid"
         case .expired: "expired"
         case .unknownTenant: "unknown_tenant"
-        case .notPermitted, .unlistedSubject, .unlistedAudience: "not_permitted"
+        case .notPermitted, .unlistedSubject, .unlistedAudience, .missingClaim: "not_permitted"
         case .keysUnavailable: "keys_unavailable"
         case .overloaded: "overloaded"
         case .revoked: "revoked"

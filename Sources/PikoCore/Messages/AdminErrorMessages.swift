@@ -23,6 +23,9 @@ extension Message {
             401, "token for endpoints only", "The token is for agents or clients.",
             fix: "Use a token from `piko token admin`."),
         .response(
+            401, "token without the claim piko.scope", "A token of a JWKS gets only what its `piko` claim names.",
+            fix: "Have the issuer add the claim, or set `admin.auth.require_endpoints: false`."),
+        .response(
             401, "token required: admin.allow is not set", "The admin port accepts no SSO logins.",
             fix: "Use an admin token, or set `admin.allow`."),
         .response(

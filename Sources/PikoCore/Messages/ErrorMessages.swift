@@ -147,6 +147,9 @@ extension Message {
             401, "endpoint not permitted", "The token is valid, but not for this endpoint.",
             fix: "Get a token that lists the endpoint. For a CI job or pod, follow the `hint` and check `workloads`."),
         .response(
+            401, "token without the claim piko.endpoints", "A token of a JWKS gets only what its `piko` claim names.",
+            fix: "Have the issuer add the claim, or set `require_endpoints: false` in that `auth` section."),
+        .response(
             401, "unknown tenant", "The token or `x-piko-tenant-id` names a tenant that does not exist.",
             fix: "Correct the id, or add the tenant."),
         .response(

@@ -133,9 +133,6 @@ extension Message {
             "agents need no token", "Agents need no token, so any host that reaches the port can serve any endpoint.",
             fix: "Set `secret_file`, or a key in `upstream.auth`."),
         .warning(
-            "shared issuer", "A port gives full access to any token of an issuer that signs for all its customers.",
-            fix: "Use `workloads`, or an issuer of your own."),
-        .warning(
             "JWKS without audience", "A port accepts tokens that its issuer has signed for other services.",
             fix: "Set `audience` in that `auth` section."),
         .warning(

@@ -40,10 +40,9 @@ extension Message {
         .problem(
             .either, "access_open",
             "Authentication or access rules are missing. This is critical if other nodes have rules.",
-            fix: "Give all nodes the same configuration, with `secret_file`. For a shared issuer, use `workloads`.",
+            fix: "Give all nodes the same configuration, with `secret_file`.",
             texts: [
                 "Agents need no token", "{node} allows all clients", "A server runs without its file {path}",
-                "{section} trusts the shared issuer {host}",
             ]),
         .problem(
             .warning, "endpoint_public", "Any client can connect to a TCP or UDP endpoint, although no rule allows it.",

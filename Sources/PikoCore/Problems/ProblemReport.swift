@@ -52,8 +52,6 @@ public struct ProblemReport: Codable, Equatable, Sendable {
         public static let staleKeySet = Self(rawValue: "old keys")
         /// Subject: the issuer. Detail: the error.
         public static let missingWorkloadKeys = Self(rawValue: "workload keys")
-        /// Subject: the `auth` section. Detail: the issuer's host.
-        public static let sharedIssuer = Self(rawValue: "shared issuer")
         /// Detail: the error of the SSO provider.
         public static let providerFails = Self(rawValue: "sso")
         /// Detail: the TCP and UDP endpoints that are public by default.

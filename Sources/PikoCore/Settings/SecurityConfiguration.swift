@@ -13,8 +13,8 @@ public struct AuthConfiguration: Equatable, Sendable {
     public var disableDisconnectOnExpiry = false
     /// The clock difference that is tolerated for `exp` and `nbf`.
     public var leeway: Duration = .seconds(30)
-    /// A token without `piko.endpoints` permits no endpoint, instead of all.
-    public var requireEndpoints = false
+    /// A token without `piko.endpoints` permits no endpoint, instead of all. nil: only the tokens of a key set need it.
+    public var requireEndpoints: Bool?
     public var jwks = JWKSConfiguration()
     /// What new tokens say about the server. No key sets it; it follows from `address`.
     public var server: PinnedServer?
@@ -30,6 +30,9 @@ public struct AuthConfiguration: Equatable, Sendable {
         hmacSecretKey.isEmpty || hmacSecretKeys.contains(hmacSecretKey)
             ? hmacSecretKeys : hmacSecretKeys + [hmacSecretKey]
     }
+
+    /// Whether a token of the key set gets only what its `piko` claim names. An issuer also signs for other accounts.
+    package var requiresClaim: Bool { !jwks.endpoint.isEmpty && requireEndpoints != false }
 
     package var hasOwnKey: Bool { !secrets.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }
     package var hasPublicKeys: Bool { !jwks.endpoint.isEmpty || !rsaPublicKey.isEmpty || !ecdsaPublicKey.isEmpty }

@@ -105,7 +105,7 @@ extension AccessRule {
 extension AuthConfiguration {
     fileprivate var sharedParts: [String] {
         let keys = [rsaPublicKey, ecdsaPublicKey].map { String(decoding: $0.utf8.filter { $0 > 0x20 }, as: UTF8.self) }
-        let flags = [secrets.isEmpty, jwks.endpoint.isEmpty, requireEndpoints].map { String($0) }
+        let flags = [secrets.isEmpty, jwks.endpoint.isEmpty, requireEndpoints ?? requiresClaim].map { String($0) }
         return keys + [audience, issuer] + flags
     }
 

@@ -204,9 +204,6 @@ final class ProblemMonitor {
         if configuration.hasOpenUpstreamPort {
             own.reports.append(.init(.openUpstreamPort, subject: "", detail: "", since: started))
         }
-        for (key, host) in configuration.sectionsOpenToSharedIssuers {
-            own.reports.append(.init(.sharedIssuer, subject: key, detail: host, since: started))
-        }
         if let file = configuration.unusedFile {
             own.reports.append(.init(.unusedFile, subject: file, detail: "", since: started))
         }

@@ -282,14 +282,6 @@ extension ClusterProblemList {
             problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
             problem.advice = "Set secret_file, or a key of its own in upstream.auth, and give each agent a token."
             return problem
-        case .sharedIssuer:
-            let isAdmin = report.subject == "admin.auth"
-            var problem = Problem(
-                .accessOpen, subject: "\(report.subject).issuer", level: .warning,
-                what: "\(report.subject) trusts the shared issuer \(report.detail).")
-            problem.why = "Any account that gets a token there \(isAdmin ? "is an operator" : "gets every endpoint")."
-            problem.advice = isAdmin ? "Use an issuer of your own." : "Set require_endpoints, and use workloads for CI."
-            return problem
         case .unusedFile:
             var problem = Problem(
                 .accessOpen, subject: report.subject, level: .warning,
