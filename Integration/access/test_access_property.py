@@ -145,7 +145,8 @@ def random_rules(rng):
     rules += [rule(name, 0.5) for name in ("shop", "db-*", "*") if rng.random() < 0.8]
     if rng.random() < 0.2:
         rng.shuffle(rules)
-    return rules
+    # The server refuses a rule that an earlier one shadows.
+    return [one for one in rules if first_rule(rules, *one["endpoints"][0].partition("/")[::2]) is one]
 
 
 def random_agents(rng):

@@ -217,7 +217,7 @@ def test_an_earlier_unit_starts_and_restarts_the_server(server):
 
 
 FILES = {
-    "server": 'access: [{endpoints: ["*"], allow: [everyone]}, {endpoints: [never], allow: [everyone]}]',
+    "server": 'access: [{endpoints: [web], allow: [everyone]}]\nports: [{addr: "127.0.0.1:PORT", endpoint_id: closed}]',
     "agent": "listeners: [{endpoint_id: web, addr: 3000}]\nconnect: {token: $TOKEN}",
     "forward": "ports: [{endpoint_id: db, addr: 5432}]\nconnect: {token: $TOKEN}",
 }
@@ -236,7 +236,8 @@ def test_a_reload_fails_only_for_a_mistake_that_would_stop_a_start(command, tmp_
         return subprocess.run([*words, *more], capture_output=True, text=True, timeout=30, check=False)
 
     assert "kill -HUP" in hangup
-    file.write_text(FILES[command])
+    text = FILES[command].replace("PORT", str(free_port()))
+    file.write_text(text)
     assert run().returncode == 0 and run("--config.check").returncode == 1
-    file.write_text(FILES[command] + "\ngrace_period: soon")
+    file.write_text(text + "\ngrace_period: soon")
     assert run().returncode == 1 and "grace_period" in run().stderr

@@ -22,6 +22,7 @@ extension ServerConfiguration {
         try checkServe()
         try checkOperators()
         try checkWorkloads()
+        try checkPatterns()
         if lacksAgentSecret, !cluster.join.isEmpty {
             throw ConfigurationError(
                 "upstream.auth: expected a key, the same on all nodes of the cluster; or set secret_file")
@@ -165,9 +166,6 @@ extension UpstreamConfiguration {
             }
             if !tenant.auth.isEnabled { throw ConfigurationError("\(name).auth: expected a key or jwks.endpoint") }
             try tenant.auth.check("\(name).auth")
-            for pattern in tenant.endpoints where EndpointPattern(pattern) == nil {
-                throw .expected("a name, with an optional * at its end", at: "\(name).endpoints", got: pattern)
-            }
         }
     }
 }

@@ -7,7 +7,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
     public enum Kind: Sendable {
         case emptyFile, unexpandedVariable, unsetVariable, signedDefault, strayCharacter, knownSecret, shortSecret
         case portPair, hostFromFile
-        case openTenant, unreachedRule, plainLogin, closedPort, hostWithoutTLS
+        case openTenant, plainLogin, closedPort, hostWithoutTLS
         case overlappingTenants, openUpstreamPort, rawSecret, unusedFile
         case missingAudience, reassignableSubject, plainKeySet
 
@@ -28,7 +28,6 @@ public struct ConfigurationWarning: Equatable, Sendable {
             case .openTenant: "tenant without endpoints"
             case .overlappingTenants: "tenants overlap"
             case .openUpstreamPort: "agents need no token"
-            case .unreachedRule: "rule that never decides"
             case .plainLogin: "login without TLS"
             case .closedPort: "port that nobody can use"
             case .hostWithoutTLS: "name without HTTPS"
@@ -39,7 +38,7 @@ public struct ConfigurationWarning: Equatable, Sendable {
         }
 
         /// Whether `--config.check` reports it as an error.
-        public var isMistake: Bool { [.unexpandedVariable, .unreachedRule, .closedPort].contains(self) }
+        public var isMistake: Bool { [.unexpandedVariable, .closedPort].contains(self) }
     }
 
     public let kind: Kind
@@ -186,19 +185,6 @@ extension ServerConfiguration {
 
     private var accessWarnings: [ConfigurationWarning] {
         var warnings: [ConfigurationWarning] = []
-        let unreached = [("access", access), ("serve", serve)].flatMap { key, rules in
-            AccessRules.unreachableIndices(in: rules).map {
-                "\(key)[\($0)] (\(Self.abbreviatedList(of: rules[$0].endpoints)))"
-            }
-        }
-        if !unreached.isEmpty {
-            warnings.append(
-                ConfigurationWarning(
-                    .unreachedRule,
-                    "\(Self.abbreviatedList(of: unreached)): never reached, because earlier rules match all "
-                        + "of their endpoints; the first matching rule applies"))
-        }
-
         if login.isEnabled,
             let warning = Self.weakSecretWarning(
                 for: login.clientSecret, at: "login.client_secret", protecting: "logins",

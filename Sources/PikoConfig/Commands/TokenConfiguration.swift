@@ -8,6 +8,8 @@ public struct TokenConfiguration: Equatable, Sendable {
     public var hmacSecretKey = ""
     /// Empty: all endpoints.
     public var endpoints: [String] = []
+    /// How errors name `endpoints`.
+    private var endpointsKey = "--endpoint"
     /// The names of the devices that can exchange the token for one of their own. Empty: it is an ordinary token.
     public var device = ""
     /// The subject of the token. Empty: none.
@@ -95,15 +97,13 @@ public struct TokenConfiguration: Equatable, Sendable {
     /// Sets the ENDPOINT arguments of `piko token agent` and `client`.
     public mutating func permit(_ arguments: [String]) throws(ConfigurationError) {
         let names = arguments.flatMap { $0.split(separator: ",", omittingEmptySubsequences: false).map(\.trimmed) }
-        for name in names where EndpointPattern(name) == nil {
-            throw .expected("a name, with an optional * at its end", at: "ENDPOINT", got: name)
-        }
         if names.isEmpty, tenant.isEmpty, device.isEmpty {
             throw ConfigurationError("missing argument: ENDPOINT; a token for all endpoints needs '*', in quotes")
         }
         if !names.isEmpty, !device.isEmpty {
             throw ConfigurationError("--device: cannot be combined with ENDPOINT: a device serves its own name")
         }
+        endpointsKey = "ENDPOINT"
         endpoints = names == ["*"] && !tenant.isEmpty ? [] : names
     }
 
@@ -127,9 +127,7 @@ public struct TokenConfiguration: Equatable, Sendable {
     /// The section whose secret signs the token. It contains the secret of the flag, or else that of the file, or else
     /// the given one of the environment.
     public func auth(environment secret: String?) throws(ConfigurationError) -> AuthConfiguration {
-        for pattern in endpoints where EndpointPattern(pattern) == nil {
-            throw .expected("a name, with an optional * at its end", at: "--endpoint", got: pattern)
-        }
+        try PatternChecker(server).check(patterns: endpoints, at: endpointsKey)
         if !device.isEmpty, !endpoints.isEmpty {
             throw ConfigurationError("--device: cannot be combined with --endpoint: a device serves its own name")
         }

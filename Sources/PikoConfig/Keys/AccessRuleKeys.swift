@@ -28,13 +28,6 @@ extension AccessRule {
     func validate(at name: String) throws(ConfigurationError) {
         if endpoints.isEmpty { throw ConfigurationError("\(name).endpoints: expected names of endpoints") }
         if allow.isEmpty { throw ConfigurationError("\(name).allow: expected who may use the endpoints") }
-        for text in endpoints {
-            guard EndpointRoutePattern(text) != nil else {
-                throw .expected(
-                    "a name such as shop or dev-*, or a path route such as shop/hooks", at: "\(name).endpoints",
-                    got: text)
-            }
-        }
     }
 }
 

@@ -33,7 +33,7 @@ public struct FileOptions: Equatable, Sendable {
                 "check_start", \.checkStart, .boolean,
                 """
                 Run the checks of a start on this machine, including ports and state_dir, then exit. Unlike \
-                --config.check, accept an access rule that can never apply, and similar mistakes. \
+                --config.check, accept a public port that denies all clients, and similar mistakes. \
                 Piko's systemd services run this check before a reload.
                 """),
             .init("watch", \.watch, .boolean, "Reload the file when it changes, as after SIGHUP."),

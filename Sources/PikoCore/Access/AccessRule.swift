@@ -18,7 +18,7 @@ public struct AccessRule: Hashable, Sendable {
 }
 
 /// One element of a rule's `allow` list.
-package enum AllowEntry: Equatable, Sendable {
+package enum AllowEntry: Hashable, Sendable {
     case everyone
     /// Any client with a token for the endpoint.
     case token

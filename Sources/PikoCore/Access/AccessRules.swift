@@ -3,9 +3,9 @@
 
 /// One element of a rule's `endpoints`: a name or a prefix in lower case, optionally with a path route.
 package struct EndpointRoutePattern {
-    let endpoints: EndpointPattern
+    package let endpoints: EndpointPattern
     /// The path route without its first "/". Empty: each matching endpoint with all its routes.
-    let part: String
+    package let part: String
 
     /// Returns nil if the text is no valid pattern.
     package init?(_ text: String) {
@@ -29,8 +29,15 @@ package struct EndpointRoutePattern {
         self.part.isEmpty || !part.isEmpty && EndpointName.isRoute(part, within: self.part)
     }
 
-    /// Whether this scope matches everything that the other one matches.
-    func covers(_ other: Self) -> Bool { endpoints.covers(other.endpoints) && contains(route: other.part) }
+    /// The same for all spellings of the pattern.
+    package var text: String { part.isEmpty ? endpoints.text : "\(endpoints.text)/\(part)" }
+
+    /// The texts of all patterns that match everything that this one matches.
+    package var coveringTexts: [String] {
+        let routes = ["", "/\(part)"] + part.indices.filter { part[$0] == "/" }.map { "/\(part[..<$0])" }
+        return part.isEmpty
+            ? endpoints.coveringTexts : endpoints.coveringTexts.flatMap { name in routes.map { name + $0 } }
+    }
 }
 
 /// An ordered list of rules. The first one that matches an endpoint applies. If none matches, access is denied.
@@ -181,17 +188,4 @@ public struct AccessRules: Sendable {
 
     /// Whether the group appears in any rule.
     public func references(group: String) -> Bool { groups.contains(group) }
-
-    /// The indices of the rules that never apply, because earlier ones match all of their endpoints.
-    package static func unreachableIndices(in rules: [AccessRule]) -> [Int] {
-        // Indexed by pattern, so that thousands of rules are not compared with each other.
-        var earlier: [String: [EndpointRoutePattern]] = [:]
-        return rules.indices.filter { index in
-            let scopes = rules[index].endpoints.compactMap { EndpointRoutePattern($0) }
-            defer { for scope in scopes { earlier[scope.endpoints.text, default: []].append(scope) } }
-            return scopes.allSatisfy { scope in
-                scope.endpoints.coveringTexts.contains { earlier[$0]?.contains { $0.covers(scope) } ?? false }
-            }
-        }
-    }
 }

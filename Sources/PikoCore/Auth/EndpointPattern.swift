@@ -20,10 +20,5 @@ public struct EndpointPattern: Sendable, Equatable {
     var isExact: Bool { text.last != "*" }
 
     /// The texts of all patterns that cover this one.
-    var coveringTexts: [String] { [text] + text.indices.map { text[..<$0] + "*" } }
-
-    /// Whether this pattern matches every endpoint that the other one matches.
-    func covers(_ other: EndpointPattern) -> Bool {
-        text.last == "*" ? other.text.hasPrefix(text.dropLast()) : other.text == text
-    }
+    var coveringTexts: [String] { (isExact ? [text, text + "*"] : []) + text.indices.map { text[..<$0] + "*" } }
 }

@@ -142,9 +142,6 @@ extension Message {
             "JWKS without TLS", "The keys of a workload's issuer are fetched without TLS.",
             fix: "Use an `https` or `file` URL."),
         .warning(
-            unclear: "rule that never decides", "An access rule is shadowed by earlier rules.",
-            fix: "Move it up, or remove it: the first matching rule applies."),
-        .warning(
             "login without TLS", "The SSO provider is reached without TLS, so users can be impersonated.",
             fix: "Use `https://` in `login.issuer`."),
         .warning(

@@ -41,7 +41,7 @@ extension ServerConfiguration {
 
     /// Whether clients of public TCP and UDP ports are exempt from an access rule for `*` that requires a token.
     /// Clients of the proxy port still need the token.
-    var hasOpenPorts: Bool { !secretFile.isEmpty }
+    package var hasOpenPorts: Bool { !secretFile.isEmpty }
 
     /// Why the access rules deny clients that can neither log in nor send a token; nil if they allow some.
     /// - Parameter rules: the rules of `access`, if the caller has them already.

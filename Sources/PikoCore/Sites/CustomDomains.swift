@@ -22,7 +22,7 @@ public struct CustomDomains: Sendable {
 
     /// The endpoint of a custom domain; nil if the host is not one.
     /// - Parameter host: in lower case, without a final dot.
-    func endpoint(of host: String) -> String? {
+    package func endpoint(of host: String) -> String? {
         if let endpoint = endpoints[host] { return endpoint }
         guard let dot = host.firstIndex(of: ".") else { return nil }
         return endpoints["*" + host[dot...]]

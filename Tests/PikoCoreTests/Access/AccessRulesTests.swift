@@ -69,7 +69,6 @@ struct AccessRulesTests {
         let all = [
             rule(["shop/a"], ["everyone"]), rule(["shop/a/b", "shop/a"], ["everyone"]), rule(["shop"], ["token"]),
         ]
-        #expect(AccessRules.unreachableIndices(in: all) == [1])
         #expect(error(server(all)) == nil)
         for wrong in ["shop/", "shop/a//b", "shop/%61", "shop/../a", "shop/a*", "/a", "a*b/c"] {
             #expect(error(server([rule([wrong], ["everyone"])]))?.contains(wrong) == true, "\(wrong)")
@@ -156,7 +155,7 @@ struct AccessRulesTests {
     @Test("configuration: rules that could let nobody in are errors")
     func checks() {
         let people = rule(["*"], ["*@example.com"])
-        #expect(error(server([people, rule(["a"], ["token"])])) == nil)
+        #expect(error(server([rule(["a"], ["token"]), people])) == nil)
         #expect(error(server([], login: false)) == nil)
         #expect(error(server([]))?.hasPrefix("access: expected access rules") == true)
         #expect(error(server([people], login: false))?.hasPrefix("access[0].allow: expected login.issuer") == true)
@@ -190,21 +189,6 @@ struct AccessRulesTests {
                     ConfigurationNode(.mapping([entry]), line: 1), into: &server)
             }
         }
-    }
-
-    @Test("configuration: the check names the rules that never decide")
-    func unreached() {
-        let rules = [
-            rule(["a", "b-*"], ["token"]), rule(["A", "b-1"], ["everyone"]), rule(["b*"], ["token"]),
-            rule(["*"], ["token"]), rule(["c"], ["everyone"]),
-        ]
-        #expect(AccessRules.unreachableIndices(in: rules) == [1, 4])
-        let warnings = server(rules).warnings.filter { $0.kind == .unreachedRule }
-        #expect(warnings.count == 1 && warnings[0].kind.isMistake)
-        #expect(warnings.first?.error.hasPrefix("access[1] (A, b-1), access[4] (c): never reached") == true)
-        let many = server(Array(repeating: rules[4], count: 401)).warnings
-        #expect(many.first?.error.contains("access[8] (c) and 392 more: never reached") == true)
-        #expect(server([rules[0], rules[2]]).warnings.isEmpty)
     }
 
     @Test("serve: rules name people only, and the port for agents must ask for tokens")

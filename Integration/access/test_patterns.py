@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: MIT
+# An endpoint pattern that can never apply stops the start, a reload, `--config.check` and `piko token`.
+
+import json
+import signal
+import time
+
+import pytest
+from harness.durations import timed
+from harness.fleet import NEW, OLD, Server, claims, signed_with
+from harness.tokens import token
+from harness.usage import eventually
+from peer.client import fetch
+
+pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
+PUBLIC = {"endpoints": ["*"], "allow": ["everyone"]}
+LOGIN = {"issuer": "https://sso.example.com", "client_id": "piko", "client_secret": NEW}
+WORKLOAD = {"name": "job", "issuer": "https://ci.example.com", "audience": "piko", "subjects": ["job"]}
+
+
+def run(piko, *words, proxy=None, **sections):
+    proxy = {**signed_with(NEW), "domains": ["piko.example.com"], **(proxy or {})}
+    file = piko.directory / "patterns.yaml"
+    file.write_text(json.dumps({"proxy": proxy, "upstream": signed_with(OLD), "admin": signed_with(OLD), **sections}))
+    return piko.run(*words, "--config.path", file)
+
+
+@pytest.mark.parametrize("key, sections", [
+    ("access[0].endpoints", lambda name: {"access": [{"endpoints": [name], "allow": ["token"]}, PUBLIC]}),
+    ("serve[0].endpoints", lambda name: {
+        "proxy": {"public_url": "https://*.piko.example.com"}, "login": LOGIN, "access": [PUBLIC],
+        "serve": [{"endpoints": [name], "allow": ["ann@example.com"]}]}),
+    ("proxy.shared_caching", lambda name: {"proxy": {"shared_caching": [name]}}),
+    ("upstream.tenants[0].endpoints", lambda name: {"upstream": {"tenants": [{"id": "a", "endpoints": [name], **signed_with(OLD)}]}}),
+    ("workloads[0].reach", lambda name: {"workloads": [{**WORKLOAD, "reach": [name]}]}),
+    ("workloads[0].serve", lambda name: {"workloads": [{**WORKLOAD, "serve": [name]}]}),
+], ids=lambda value: value if isinstance(value, str) else "")
+def test_the_check_refuses_a_pattern_that_no_endpoint_matches(piko, key, sections):
+    for name in ("docs, wiki", "docs.piko.example.com"):
+        done = run(piko, "server", "--config.check", **sections(name))
+        assert done.child.returncode == 1 and f"{key}: expected " in done.log and name in done.log, done.log
+    done = run(piko, "server", "--config.check", **sections("docs.v2"))
+    assert done.child.returncode == 0, done.log
+
+
+@pytest.mark.parametrize("rules, error", [
+    ([{"endpoints": ["docs - wiki"], "allow": ["token"]}, PUBLIC], 'got "docs - wiki"'),
+    ([{**PUBLIC, "endpoints": ["wi*"]}, {"endpoints": ["docs", "wiki"], "allow": ["token"]}], '"wiki" is never reached'),
+], ids=["two names", "shadowed"])
+def test_such_a_rule_stops_a_start_and_leaves_a_running_server_closed(piko, rules, error):
+    server = Server(piko, "node", proxy=signed_with(NEW), access=[{"endpoints": ["docs", "wiki"], "allow": ["token"]}, PUBLIC])
+    with server.tunnel(token({}, OLD), "wiki"):
+        eventually(lambda: server.serves("wiki"))
+        server.file.write_text(json.dumps({**server.sections, "access": rules}))
+        server.node.signal(signal.SIGHUP)
+        assert error in server.node.wait_line(lambda line: line["msg"] == "configuration not changed")["error"]
+        assert fetch(server.node.proxy, "wiki").status == 401
+
+    done = piko.run("server", "--config.path", server.file, env={"PIKO_INSECURE": "1"})
+    assert done.child.returncode == 1 and error in done.log, done.log
+
+
+def test_piko_token_refuses_a_pattern_that_no_endpoint_matches(piko):
+    for name in ("docs wiki", "docs.piko.example.com", "https://docs", "docs/"):
+        for words, key in ((["client", name], "ENDPOINT"), (["--port", "proxy", "--endpoint", name], "--endpoint")):
+            done = run(piko, "token", *words)
+            assert done.child.returncode == 1 and f"{key}: expected " in done.log, done.log
+
+    names = ["docs.v2", "shop/api", "shop/v*", "acme/db.corp:5432", "*"]
+    assert claims(run(piko, "token", "client", *names).out.strip())["piko"]["endpoints"] == names
+
+
+@timed(10)
+def test_thousands_of_rules_are_checked_quickly(piko, limit):
+    rules = [{"endpoints": [f"customer-{n}", f"customer-{n}-*", f"shop/api/{n}"], "allow": ["token"]} for n in range(5000)]
+    begin = time.monotonic()
+    done = run(piko, "server", "--config.check", access=[*rules, PUBLIC])
+    assert done.child.returncode == 0 and time.monotonic() - begin < limit, done.log
