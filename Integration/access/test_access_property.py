@@ -117,10 +117,12 @@ def violations(rules, agents, request, agent):
             elif not permits(rules, request, endpoint, route, agent.name):
                 yield "no rule for the route"
     named = request.name.partition("/")[0]
-    if endpoint != (named.lower() if request.by_host else named):
+    spellings = [other.name.partition("/")[0] for other in agents]
+    if endpoint != (next(one for one in spellings if one.lower() == named.lower()) if request.by_host else named):
+        # If the first spelling is in lower case and has only routes, another spelling gets the rest.
         exact = [other.name.partition("/")[2] for other in agents if within(other.name, named.lower())]
         is_covered = any(all(within(path, one) for path in readings(request)) for one in exact)
-        is_taken = is_covered or exact and request.speaks == "tls"
+        is_taken = is_covered or exact and request.speaks == "tls" or endpoint.islower()
         if not request.by_host or endpoint.lower() != named.lower() or is_taken:
             yield f"another spelling takes {request.speaks}"
     if TENANTS[agent.tenant] and agent.tenant not in owners(agent.name):

@@ -35,6 +35,7 @@ extension ServerNode {
         case .mark(_, let endpoint, .owner(let owner), isSet: true): agents.owners.record(owner, of: endpoint)
         case .endpoint(_, let endpoint, _):
             storePathRoute(endpoint)
+            claimHostName(for: endpoint)
         default: break
         }
 

@@ -92,7 +92,7 @@ final class ServerPhases: RequestPhases {
         }
         if sites.isCurrent(last, for: names) { return last }
         if let known = recent.first(where: { sites.isCurrent($0, for: names) }) { return known }
-        let site = sites.site(of: names, isServed: isServed)
+        let site = sites.site(of: names) { server?.keepsHostName($0) ?? false }
         if recent.count < 16 { recent.append(site) } else { recent[oldest] = site }
         oldest = (oldest + 1) % 16
         return site

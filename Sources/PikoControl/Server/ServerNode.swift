@@ -102,6 +102,7 @@ final class ServerNode: Sendable {
         isBalanced.store(configuration.proxy.proxyProtocol, ordering: .relaxed)
         observeStoredTLSPassthrough()
         observeStoredPathRoutes()
+        observeHostNameHolders()
     }
 
     func install(_ hooks: ThreadSafeHooks) { self.hooks = hooks }

@@ -16,7 +16,7 @@ public final class SiteRegistry: Sendable {
     private struct Resolution {
         let names: RequestRoutingHeaders.OwnedCopy
         let version: UInt64
-        let sites: (exact: Site, otherwise: Site?)
+        let sites: SiteTable.Candidates
     }
 
     /// The most recently resolved sites with many routes, oldest first.
@@ -32,20 +32,21 @@ public final class SiteRegistry: Sendable {
     }
 
     /// The site that a request is for.
-    /// - Parameter isServed: whether an agent, here or at another node, serves the endpoint with exactly this name.
-    func site(of names: RequestRoutingHeaders, isServed: (String) -> Bool) -> Site {
+    /// - Parameter keepsHostName: whether the endpoint with exactly this name is served, or about to be again.
+    func site(of names: RequestRoutingHeaders, keepsHostName: (String) -> Bool) -> Site {
         let found = cachedSites(of: names) ?? resolveSites(of: names)
-        guard let other = found.otherwise, !isServed(found.exact.endpoint) else { return found.exact }
+        if let holder = found.offlineHolder, keepsHostName(holder.endpoint) { return holder }
+        guard let other = found.otherwise, !keepsHostName(found.exact.endpoint) else { return found.exact }
         return other
     }
 
-    private func cachedSites(of names: RequestRoutingHeaders) -> (exact: Site, otherwise: Site?)? {
+    private func cachedSites(of names: RequestRoutingHeaders) -> SiteTable.Candidates? {
         guard hasLargeSites.load(ordering: .relaxed) else { return nil }
         let version = version.load(ordering: .relaxed)
         return largeSites.withLock { $0 }.first { $0.version == version && $0.names.isSame(as: names) }?.sites
     }
 
-    private func resolveSites(of names: RequestRoutingHeaders) -> (exact: Site, otherwise: Site?) {
+    private func resolveSites(of names: RequestRoutingHeaders) -> SiteTable.Candidates {
         let (sites, version) = table.withLock { ($0.resolveSite(of: names), $0.version) }
         guard sites.exact.isLarge || sites.otherwise?.isLarge == true else { return sites }
 
@@ -65,6 +66,8 @@ public final class SiteRegistry: Sendable {
 
     /// All spellings of an endpoint or route: agents may write the endpoint in different letter case.
     func caseVariants(of endpoint: String) -> [String] { table.withLock { $0.caseVariants(of: endpoint) } }
+
+    func servedHolder(of label: String) -> String? { table.withLock { $0.servedHolder(of: label) } }
 
     func updateTable(_ body: (inout SiteTable) -> Void) {
         table.withLock {
@@ -97,10 +100,12 @@ public final class SiteRegistry: Sendable {
     /// Returns the host's site if this node must not terminate its TLS; otherwise nil. That applies to a service with
     /// TLS passthrough. It also applies to an offline custom domain whose last agent used passthrough, or for which the
     /// node has no certificate.
-    func passthroughSite(of host: String, isServed: (String) -> Bool, hasCertificate: (String) -> Bool) -> Site? {
+    func passthroughSite(
+        of host: String, isServed: (String) -> Bool, keepsHostName: (String) -> Bool, hasCertificate: (String) -> Bool
+    ) -> Site? {
         guard !table.withLock({ $0.isServerDomain(host) }) else { return nil }
         let site = Array(host.utf8).withUnsafeBytes {
-            self.site(of: RequestRoutingHeaders(host: $0, endpoint: nil), isServed: isServed)
+            self.site(of: RequestRoutingHeaders(host: $0, endpoint: nil), keepsHostName: keepsHostName)
         }
 
         if usesTLSPassthrough(at: site) { return site }

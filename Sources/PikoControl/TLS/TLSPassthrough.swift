@@ -26,7 +26,8 @@ extension ServerPhases {
             case .needsMore: return 0
             case .name(let host):
                 let site = sites.passthroughSite(
-                    of: host, isServed: server.isServed, hasCertificate: tls.hasCertificate(for:))
+                    of: host, isServed: server.isServed, keepsHostName: server.keepsHostName,
+                    hasCertificate: tls.hasCertificate(for:))
                 guard let site else { break }
                 let arrival = NonHTTPClientRequest(
                     site: sites.site(serving: site.endpoint), carries: .tls, host: host,

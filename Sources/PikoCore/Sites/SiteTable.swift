@@ -9,12 +9,18 @@
 /// node. A custom domain always selects its configured endpoint. Otherwise `x-piko-endpoint` does, or else the first
 /// label of the host name. Connections cache their `Site`, so each change that can alter one increments `version`.
 public struct SiteTable: Sendable {
+    /// The sites that a request can be for. The first of these applies: `offlineHolder` while its agent is expected
+    /// back, `exact` if it is served, `otherwise`, `exact`. Their endpoints differ only in case.
+    public typealias Candidates = (exact: Site, otherwise: Site?, offlineHolder: Site?)
+
     /// Maximum bytes of an endpoint name. Agents cannot register a longer one, and longer ones are not stored.
     private static let maxNameBytes = 256
 
     /// The endpoints of this node (`here`) and of its peers (`elsewhere`), for case-insensitive lookup by host name.
     private var here = FoldedNames()
     private var elsewhere = FoldedNames()
+    /// The endpoints such as Shop that were the first with their host name, by its label.
+    private var holders: [String: String] = [:]
     /// The endpoints with TLS passthrough, on this node and on peers.
     private var passedHere: Set<String> = []
     private var passedElsewhere: Set<String> = []
@@ -47,6 +53,17 @@ public struct SiteTable: Sendable {
     public mutating func set(_ endpoint: String, isServedElsewhere: Bool) {
         let routesChanged = parts.updateRouteSource(endpoint, source: .elsewhere, isKnown: isServedElsewhere)
         if elsewhere.set(endpoint, isServed: isServedElsewhere) || routesChanged { version += 1 }
+    }
+
+    /// Records which endpoint was the first with a host name; nil for the lower-case one.
+    public mutating func set(holder: String?, of label: String) {
+        if holders[label] != holder { version += 1 }
+        holders[label] = holder
+    }
+
+    /// The holder of a host name, if an agent serves it or one of its routes.
+    public func servedHolder(of label: String) -> String? {
+        holders[label].flatMap { (here.spellings(of: label) + elsewhere.spellings(of: label)).contains($0) ? $0 : nil }
     }
 
     /// Records whether the endpoint uses TLS passthrough on this node.
@@ -96,9 +113,7 @@ public struct SiteTable: Sendable {
 
     /// Returns the site that a request is for. `x-piko-endpoint` names an endpoint exactly. Host names are
     /// case-insensitive, so the first label can also select an endpoint that differs only in case.
-    /// - Returns: `exact` is the site for the name in the request. `otherwise` differs only in case, and applies if no
-    ///   agent serves `exact`.
-    public func resolveSite(of names: RequestRoutingHeaders) -> (exact: Site, otherwise: Site?) {
+    public func resolveSite(of names: RequestRoutingHeaders) -> Candidates {
         let value = names.host.flatMap { HostValue($0) }
         let host = value?.foldedName ?? ""
         let hasDot = value?.name.last == ByteClass.dot
@@ -129,8 +144,9 @@ public struct SiteTable: Sendable {
         if caching == .perEndpoint, let named = names.endpoint, let value {
             let labelSelects =
                 place != .home && !isBareDomain && hosts?.firstLabelMayNameEndpoint(in: value.whole) != false
-            let owner = configured.map { Array($0.utf8) } ?? (labelSelects ? value.endpoint?.map(TokenList.lower) : nil)
-            if let owner { caching = named.elementsEqual(owner) ? [] : [.perEndpoint, .forbidden] }
+            let first = labelSelects ? value.endpoint.map { String(decoding: $0, as: UTF8.self).lowercased() } : nil
+            let owner = configured ?? first.map { holders[$0] ?? $0 }
+            if let owner { caching = named.elementsEqual(owner.utf8) ? [] : [.perEndpoint, .forbidden] }
             // A tenant's page must not be cached under the origin of the login pages either.
             if owner == nil, place == .home, hasLogin { caching.insert(.forbidden) }
         }
@@ -138,21 +154,24 @@ public struct SiteTable: Sendable {
         if let hosts, let value = names.host, names.endpoint == nil || !names.isForwarded {
             // A custom domain never selects another endpoint, even with `x-piko-endpoint`.
             if let configured {
-                guard let named = names.endpoint else { return (site(configured, isConfigured: true), nil) }
-                return (site(named.elementsEqual(configured.utf8) ? configured : ""), nil)
+                guard let named = names.endpoint else { return (site(configured, isConfigured: true), nil, nil) }
+                return (site(named.elementsEqual(configured.utf8) ? configured : ""), nil, nil)
             }
-            if names.endpoint == nil, !hosts.firstLabelMayNameEndpoint(in: value) { return (site(""), nil) }
+            if names.endpoint == nil, !hosts.firstLabelMayNameEndpoint(in: value) { return (site(""), nil, nil) }
         }
 
-        guard let name = names.endpoint ?? value?.endpoint else { return (site(nil), nil) }
-        guard name.count <= Self.maxNameBytes else { return (site(""), nil) }
+        guard let name = names.endpoint ?? value?.endpoint else { return (site(nil), nil, nil) }
+        guard name.count <= Self.maxNameBytes else { return (site(""), nil, nil) }
         let text = String(decoding: name, as: UTF8.self)
-        if names.endpoint != nil { return (site(text), nil) }
+        if names.endpoint != nil { return (site(text), nil, nil) }
 
         let lower = text.lowercased()
+        if let holder = servedHolder(of: lower) { return (site(holder), nil, nil) }
+
+        let holder = holders[lower].map { site($0, isSettled: false) }
+        let other = here.meant(by: lower) ?? elsewhere.meant(by: lower)
         label = lower
-        guard let other = here.meant(by: lower) ?? elsewhere.meant(by: lower) else { return (site(lower), nil) }
-        return (site(lower, isSettled: false), site(other, isSettled: false))
+        return (site(lower, isSettled: holder == nil && other == nil), other.map { site($0, isSettled: false) }, holder)
     }
 
     /// The Host with which clients reach an endpoint; nil if the configuration does not say.
