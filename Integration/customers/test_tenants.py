@@ -364,8 +364,19 @@ def test_a_sign_up_gets_no_endpoint_that_the_server_publishes(piko):
     )
     for name, setting in (("www", "hosts"), ("git", "ports"), ("docs", "access")):
         assert sign_up(server, name) == 409
-        assert f"warning: {setting} " in tenant(server, "add", name).log
+        assert setting == "hosts" or f"warning: {setting} " in tenant(server, "add", name).log
     assert sign_up(server, "www2") == 200
+
+
+def test_a_new_tenant_gets_no_endpoint_of_a_custom_domain_but_an_existing_one_keeps_its_own(server, backend):
+    backend.add("acme")
+    hosts = [{"host": "vendor.example", "endpoint_id": "WWW-eu/site"}, {"host": "acme.example", "endpoint_id": "acme-shop"}]
+    server.configure(proxy={**server.sections.get("proxy", {}), "domains": ["piko.example"]}, hosts=hosts)
+
+    status, answer = server.order("PUT", "/tenants/www")
+    assert status == 409 and "hosts routes vendor.example to WWW-eu/site" in answer["error"]
+    assert list(backend.states()) == ["acme"]
+    assert server.dial(backend.add("acme"), "acme-shop") == 101
 
 
 def test_only_one_sign_up_gets_an_id(server):

@@ -61,9 +61,13 @@ final class TenantRoutes {
 
         let (old, tenant) = store.withRegistry { ($0[id], $0.tenant(id, applying: change, now: now)) }
         let exposures = host.configuration.settingsThatExpose(tenant: id)
-        if request.isCreateOnly {
-            if old != nil || isTenantIDReserved(id) { return answer(.error(412, message: "tenant \(id) exists")) }
-            if let reason = exposures.first { return answer(.error(409, message: "\(reason): choose another id")) }
+        if request.isCreateOnly, old != nil || isTenantIDReserved(id) {
+            return answer(.error(412, message: "tenant \(id) exists"))
+        }
+        if old == nil, request.isCreateOnly || host.configuration.hasCustomDomain(ofTenant: id),
+            let reason = exposures.first
+        {
+            return answer(.error(409, message: "\(reason): choose another id"))
         }
         if let reason = configurationProblem(forTenant: id)
             ?? (old == nil ? endpointOwnershipConflict(ofNewTenant: id, now: now) : nil)

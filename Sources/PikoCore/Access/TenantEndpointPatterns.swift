@@ -78,6 +78,11 @@ public struct TenantEndpointPatterns: Sendable {
 }
 
 extension ServerConfiguration {
+    /// Whether a custom domain leads to an endpoint that this tenant would own.
+    public func hasCustomDomain(ofTenant id: String) -> Bool {
+        hosts.contains { TenantID.candidateOwner(ofEndpoint: $0.endpointID) == id }
+    }
+
     /// Describes each setting that makes an endpoint of this tenant public. The operator may have written the setting
     /// for an endpoint of their own with the same name.
     public func settingsThatExpose(tenant id: String) -> [String] {

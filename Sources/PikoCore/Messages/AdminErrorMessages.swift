@@ -152,7 +152,8 @@ extension Message {
             fix: "Choose another id, or stop the agent."),
         .response(
             409, "{setting}: choose another id",
-            "`hosts`, `ports` or an `everyone` rule names one of the tenant's endpoints.", fix: "Choose another id."),
+            "`hosts`, `ports` or an `everyone` rule names one of the tenant's endpoints.",
+            fix: "Choose another id. If the endpoint is meant for the tenant, add the tenant before that setting."),
         .response(
             409, "{nodes} would not enforce tenants: too old, or without cluster.gossip.keys",
             "These nodes do not support tenants.", fix: "Upgrade them, and give them the same `secret_file`."),
