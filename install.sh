@@ -110,11 +110,18 @@ wait_for_rpm_lock() {
 unpack() { # archive, folder
     if mkdir -p "$2" 2>/dev/null && [ -w "$2" ]; then run=command; else run=as_root; fi
     # Try the program before it replaces one that works. /tmp may forbid programs.
-    trial=$($run mktemp -d "$2/.piko.XXXXXX")
+    case $2 in /*) target=${2%/} ;; *) target=$PWD/${2%/} ;; esac
+    trial=$($run mktemp -d "$target/.piko.XXXXXX")
     $run tar -xozf "$1" --strip-components=1 -C "$trial"
     version=$($run "$trial/bin/piko" --version) || version=
+    can_start=yes
+    if [ -n "$version" ] && $run test -x "$trial/lib/piko/check-units"; then
+        $run chmod -R a+rX "$trial"
+        $run "$trial/lib/piko/check-units" "$trial/bin/piko" "$target/bin/piko" || can_start=
+    fi
     $run rm -rf "$trial"
     [ -n "$version" ] || fail "the new piko does not run here; it needs Linux 4.18 or newer"
+    [ -n "$can_start" ] || exit 1
     $run tar -xozf "$1" --strip-components=1 -C "$2"
 }
 

@@ -3,16 +3,13 @@
 # systemd, in a network of its own, and follow single-server.md and device-fleets.md of docs/use-cases there.
 
 import contextlib
-import fcntl
 import functools
 import gzip
 import http.server
 import json
 import os
-import pathlib
 import re
 import shutil
-import signal
 import ssl
 import subprocess
 import sys
@@ -31,35 +28,13 @@ from harness.real import Postgres
 from harness.usage import eventually
 from peer.client import fetch
 from peer.wire import connect
+from support.debian import Machine, checkout_with_packages, debian, dist, long, machine, release, run  # noqa: F401
 
 pytestmark = [pytest.mark.plain("the pages use TLS"), pytest.mark.tokenless("the pages use tokens")]
 
 
 # The first version whose users must be able to upgrade.
 FIRST = "e224ecb"
-
-
-def long(test):
-    return pytest.mark.long(pytest.mark.timeout(5400)(test))
-
-
-def run(*command, env=None, fails=False, timeout=600):
-    """Runs a command and returns its output. It must succeed, or fail if that is expected."""
-    done = subprocess.run([str(part) for part in command], env={**os.environ, **(env or {})}, stdin=subprocess.DEVNULL,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=timeout)
-    assert (done.returncode != 0) == fails, f"{command}\n{done.stdout[-5000:]}"
-    return done.stdout
-
-
-def dist(directory, **env):
-    run(ROOT / "scripts/dist", directory, env=env)
-    return directory
-
-
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    """The folder that `make dist` writes, from the program that it has built."""
-    return dist(tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
@@ -163,84 +138,6 @@ def test_a_release_without_a_key_is_refused(small_release, key):
     said = run(ROOT / "scripts/sign", small_release, "https://example.com", env={"SIGNING_KEY": key}, fails=True)
     assert "SIGNING_KEY is no private key" in said
     assert sorted(small_release.iterdir()) == before
-
-
-class Machine:
-    """A fresh Debian with systemd in a container."""
-
-    def __init__(self, root, log):
-        self.root = root
-        with open(log, "w") as output:
-            self.container = subprocess.Popen(
-                ["systemd-nspawn", "--directory", root, "--boot", "--private-network", "--register=no", "--keep-unit",
-                 "--console=pipe"], stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-        try:
-            self.first = eventually(self.first_process, 30, f"systemd in {log}")
-            eventually(lambda: "running" in self.sh("systemctl is-system-running || true"), 60, "the machine's start")
-        except BaseException:
-            self.stop()
-            raise
-
-    def first_process(self):
-        assert self.container.poll() is None
-        pid = self.container.pid
-        children = pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # nspawn's setup process has just exited
-            return next((pid for pid in children if pathlib.Path(f"/proc/{pid}/comm").read_text() == "systemd\n"), None)
-
-    def sh(self, script, fails=False):
-        variables = "HOME=/root DEBIAN_FRONTEND=noninteractive PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
-        inside = ["nsenter", "--target", self.first, "--all", "env", "-i", *variables.split()]
-        return run(*inside, "sh", "-ec", f"cd\n{script}", fails=fails)
-
-    def processes(self):
-        """The process ids of the server and the agent, or 0."""
-        return [int(pid) for pid in self.sh("systemctl show -p MainPID --value piko-server piko-agent@my-app").split()]
-
-    def stop(self):
-        self.container.send_signal(signal.SIGTERM)
-        try:
-            self.container.wait(90)
-        except subprocess.TimeoutExpired:
-            self.container.kill()
-
-
-def checkout_with_packages(commit):
-    """The checkout of an earlier version, with its packages. The build takes many minutes, so it is kept."""
-    source = ROOT / ".build" / commit
-    with (ROOT / ".build" / "packages.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be building one
-        if not list(source.glob(".build/dist/*.deb")):
-            shutil.rmtree(source, ignore_errors=True)
-            require("history")
-            run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-            run("git", "-C", source, "checkout", "--quiet", commit)
-            (source / ".venv").symlink_to(ROOT / ".venv")
-            run("make", "-C", source, "dist", timeout=5000)
-    return source
-
-
-@pytest.fixture(scope="module", params=["bookworm", "trixie"], ids=["debian12", "debian13"])
-def debian(request, tmp_path_factory):
-    """The files of a small Debian with systemd."""
-    root = tmp_path_factory.mktemp("debian") / "root"
-    run("debootstrap", "--variant=minbase", "--include=systemd,curl,ca-certificates,openssl,ssh", request.param, root)
-    (root / "usr/local/bin/sudo").write_text('#!/bin/sh\n[ "$1" != -u ] || shift 2\nexec "$@"\n')
-    (root / "usr/local/bin/sudo").chmod(0o755)
-    (root / "etc/hosts").write_text("127.0.0.1 localhost piko.example.com my-app.piko.example.com\n")
-    yield root
-    shutil.rmtree(root)
-
-
-@pytest.fixture
-def machine(debian, release, tmp_path):
-    root = tmp_path / "root"
-    run("cp", "-a", debian, root)
-    shutil.copytree(release, root / "root/dist")
-    machine = Machine(root, tmp_path / "machine.log")
-    yield machine
-    machine.stop()
-    shutil.rmtree(root)
 
 
 def commands(page, heading, source=ROOT):
@@ -519,7 +416,7 @@ def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machin
     for _ in range(2):
         old = eventually(agent, 60)
         machine.sh("echo 'log: {levle: debug}' >> /etc/piko/agent-box.yaml")
-        assert "piko-agent@box.service still runs the old version" in machine.sh(upgrade)
+        assert "piko-agent@box.service could not start" in machine.sh(upgrade, fails=True)
         machine.sh("sed -i /levle/d /etc/piko/agent-box.yaml")
 
         wrong = f"{ssh} piko agent install tcp box 22 --connect.token-file client.token"
@@ -568,7 +465,7 @@ def test_an_upgrade_restarts_a_unit_whose_drop_in_changes_the_arguments(machine)
 
     machine.sh(DROP_IN)
     old = server()
-    assert "still runs the old version" not in machine.sh("apt-get install -y --reinstall ./dist/*.deb")
+    assert "not checked" not in machine.sh("apt-get install -y --reinstall ./dist/*.deb")
     eventually(lambda: server() not in (0, old), 60, "the new server")
 
 
