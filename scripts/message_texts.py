@@ -24,6 +24,7 @@ TABLES = [
     *(("KeepTokensHandler", name, "error") for name in ("keepTokens", "conflict")),
     *(("TenantRoutes", name, "error") for name in ("configurationProblem", "endpointOwnershipConflict")),
     ("DeviceNameRegistry", "swapNames", "error"),
+    *(("TableStorage", name, "error") for name in ("refusal", "failure")),
     ("", "denialMessage", "error"),
     ("", "replayRefusalReason", "error"),
     ("", "noAuthentication", "error"),
@@ -182,7 +183,7 @@ def find_in_calls(file: Swift, constants: dict[str, str]) -> Iterator[Text]:
 
 def find_in_declarations(file: Swift) -> Iterator[Text]:
     for _, name, kind in (table for table in TABLES if table[0] in ("", file.name)):
-        for found in re.finditer(rf"(?:var {name}: \w+|func {name}\([^{{]*) ?\{{", file.code):
+        for found in re.finditer(rf"(?:var {name}: \w+\??|func {name}\([^{{]*) ?\{{", file.code):
             texts = file.texts(",".join(file.enclosed(found.end() - 1)))
             yield from (Text(kind, text, file.place(found.start())) for text in texts if " " in text or name == "text")
     for enum, kind in (("LogEvent", "log"), ("Kind", "problem")):

@@ -40,7 +40,7 @@ def test_an_order_reaches_every_node_and_outlives_the_one_that_took_it(piko):
     second = start(piko, "two", "--cluster.join", first.gossip, *GUARDS, *KEYS)
     together(first, second)
     ended = revoke(piko, first, "ann")
-    assert ended.out.startswith("ann is revoked.") and "This change is lost if all nodes restart" in ended.out
+    assert ended.out.startswith("ann is revoked.") and ended.child.returncode == 0
     assert refused(second, "ann") and refused(first, "ann") and not refused(second, "bob")
     first.stop()
     third = start(piko, "three", "--cluster.join", second.gossip, *GUARDS, *KEYS)

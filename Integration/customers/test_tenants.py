@@ -199,9 +199,8 @@ def test_tokens_from_before_a_removal_never_work_again(server, backend):
 
 
 def test_a_lost_tenant_that_is_added_again_accepts_its_old_tokens(piko):
-    server = Server(piko, "one", has_state=False)
+    server = Server(piko, "one", has_state=False, insecure=True)
     added = tenant(server, "add", "acme")
-    assert "a restart of all nodes forgets this: set state_dir" in added.log
     server.node.stop()
     server.start()
     assert server.dial(added.out.strip(), "acme") == 401

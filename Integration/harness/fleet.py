@@ -81,7 +81,7 @@ class Server:
         join = ["--cluster.join", peer.node.gossip] if peer else []
         state = ["--state-dir", self.state] if self.has_state else []
         flags = ["--config.path", self.file, *state, "--grace-period", "2s", *join]
-        self.node: Node = self.piko.server(*flags, env=self.env)
+        self.node: Node = self.piko.server(*flags, env={"STATE_DIRECTORY": "", **(self.env or {})})
         if peer:
             eventually(lambda: all(len(server.active) > 1 for server in (self, peer)))
 

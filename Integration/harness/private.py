@@ -49,7 +49,8 @@ class PrivateServer:
             self.config.write_text(text)
 
     def start(self):
-        self.node = self.piko.start(Node, "server", self.piko.looped("server", "--config.path", self.config, *self.flags))
+        self.node = self.piko.start(Node, "server", self.piko.looped("server", "--config.path", self.config, *self.flags),
+                                    env={"STATE_DIRECTORY": ""})
         self.node.proxy, self.node.upstream, self.node.admin = self.proxy, self.upstream, self.admin
         self.piko.until(self.node, lambda: self.node.ready)
 

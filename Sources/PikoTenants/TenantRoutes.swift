@@ -71,15 +71,19 @@ final class TenantRoutes {
         }
         if let reason = configurationProblem(forTenant: id)
             ?? (old == nil ? endpointOwnershipConflict(ofNewTenant: id, now: now) : nil)
+            ?? host.tableStorage(after: nil).refusal
         {
             return answer(.error(409, message: reason))
         }
 
         let respond = { [self] (outcome: TableBroadcast.DeliveryReport) in
             let issuedAt = max(now, tenant.notBefore)
-            let token = change.issuesToken ? signToken(for: tenant, issuedAt: issuedAt, expiry: change.expiry) : nil
+            let failure: HTTPResponse? = storageFailure(after: outcome)
+            let signs: Bool = change.issuesToken && failure == nil
+            let token = signs ? signToken(for: tenant, issuedAt: issuedAt, expiry: change.expiry) : nil
             let tokenID = token.flatMap { JOSEText(Array($0.utf8)) }.map(TokenID.compute)
             writeAuditLine(old == nil ? "tenant added" : "tenant changed", tenant: id, token: tokenID, request: request)
+            if let failure { return answer(failure) }
             var warnings = warnings(about: outcome) + exposures
             if let name = [id, TokenIdentifiers.revocationName(ofTenant: id)].first(where: host.isRevoked) {
                 warnings.append("\(id) is revoked: 'piko server revoke \(name) --undo' restores it")
@@ -97,7 +101,14 @@ final class TenantRoutes {
 
         // Do not write an unchanged tenant again. If this node's table is stale, the write would undo newer limits.
         guard tenant != old else { return confirmUnchangedTenant(id, completion: respond) }
+        write(tenant, otherwise: answer, then: respond)
+    }
 
+    private func write(
+        _ tenant: Tenant, otherwise answer: @escaping ResponseCallback,
+        then respond: @escaping (TableBroadcast.DeliveryReport) -> Void
+    ) {
+        let id: String = tenant.id
         pending[id] = pending[id] ?? []
         writeAndBroadcastEntry(.tenant, named: tenant.entryName, value: tenant.entryValue) { [self] refusal in
             for retry in pending.removeValue(forKey: id) ?? [] { retry(nil) }
@@ -208,6 +219,7 @@ final class TenantRoutes {
             remove(TenantEntryKind.connected.kind, named: tenant.entryName)
             remove(Revocations.kind, named: suspension)
 
+            if let failure = storageFailure(after: outcome) { return answer(failure) }
             let warnings = warnings(about: outcome)
             let fields: [(String, JSONValue)] = [("id", .text(id)), ("warnings", .list(warnings.map { .text($0) }))]
             answer(.json(.object(fields + outcome.reach.fields)))
@@ -229,9 +241,12 @@ final class TenantRoutes {
         }
     }
 
+    private func storageFailure(after outcome: TableBroadcast.DeliveryReport) -> HTTPResponse? {
+        host.tableStorage(after: outcome).failure.map { .error(TableStorage.unstoredStatus, message: $0) }
+    }
+
     private func warnings(about outcome: TableBroadcast.DeliveryReport) -> [String] {
-        let reason = host.table.isPersistent ? outcome.failure ?? host.table.diskFault : "set state_dir"
-        var warnings = reason.map { ["a restart of all nodes forgets this: \($0)"] } ?? []
+        var warnings: [String] = []
         for node in outcome.reach.silent {
             warnings.append("no answer from \(node), which gets the change when it is reachable again")
         }

@@ -54,9 +54,14 @@ struct RevokeCommand: KeyedCommand {
             if configuration.server.output == nil { query.append(name: "with", value: "subjects") }
             let path = "/revoked/\(PercentEncoding.pathSegment(name))\(query.text.isEmpty ? "" : "?")\(query.text)"
             let method = configuration.undo ? "DELETE" : "PUT"
-            let answer = try StatusAnswer.read(try AdminQuery.send(method, path, to: configuration.server))
-            if let format = configuration.server.output { throw CommandExit.text(answer.printed(as: format)) }
-            try Self.printResultAndExit(answer, subject: name, configuration: configuration)
+            let answer = try StatusAnswer.read(
+                try AdminQuery.send(method, path, to: configuration.server, accepting: TableStorage.unstoredStatus))
+            let result: String =
+                try configuration.server.output.map { answer.printed(as: $0) }
+                ?? Self.describeResult(answer, subject: name, configuration: configuration)
+            guard let error = answer["error"]?.text else { throw CommandExit.text(result) }
+            print(result)
+            throw CommandExit.failure(error)
         } catch let error as HTTPClientError {
             throw StatusQuery.failure(error, configuration.server)
         }
@@ -77,10 +82,11 @@ struct RevokeCommand: KeyedCommand {
         return try TokenID.revocationName(file: configuration.tokenFile)
     }
 
-    /// Prints the result of a revocation or restoration, with warnings and advice for the operator.
-    private static func printResultAndExit(
+    /// The result of a revocation or restoration, with warnings and advice for the operator.
+    /// - Throws: if a node does not enforce it.
+    private static func describeResult(
         _ answer: YAMLNode, subject name: String, configuration: RevokeCommandConfiguration
-    ) throws {
+    ) throws -> String {
         func stringList(_ key: String) -> [String] {
             if case .sequence(let nodes)? = answer[key]?.content { nodes.compactMap(\.text) } else { [] }
         }
@@ -116,9 +122,8 @@ struct RevokeCommand: KeyedCommand {
                     + (similar.map { "did you mean \(ShownText.masked($0))?" } ?? advice))
         }
 
-        if !isFieldTrue("kept") {
-            let reason = answer["failure"]?.isNull == false ? answer["failure"]?.text ?? "" : "set state_dir"
-            lines.append("This change is lost if all nodes restart: \(reason).")
+        if !isFieldTrue("kept"), answer["error"] == nil, !configuration.undo {
+            lines.append("This change is lost if all nodes restart.")
         }
 
         lines += answer.unconfirmedNodeWarnings(from: configuration.server)
@@ -127,9 +132,10 @@ struct RevokeCommand: KeyedCommand {
             let named = answer.addingAddresses(to: old, from: configuration.server, for: .standardError)
             throw CommandExit.failure(
                 lines.joined(separator: " ")
-                    + " But \(named) does not enforce it: its version is too old, or it has no gossip keys")
+                    + " But \(named) does not enforce it: its version is too old, or it has no gossip keys"
+                    + (answer["error"]?.text.map { "; \($0)" } ?? ""))
         }
-        throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
+        return lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n")
     }
 }
 

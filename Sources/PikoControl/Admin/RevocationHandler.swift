@@ -220,6 +220,7 @@ final class RevocationHandler {
         let asked: [(String, JSONValue)] = request.listsSubjects ? [("endpoint_subjects", list(listed))] : []
         let workload = node.configuration.workloads.first { ([$0.name] + $0.subjects).contains(request.name) }
         let similar: String? = workload?.principal ?? traces.similar
+        let storage: TableStorage = TableStorage(of: node, after: outcome)
         let fields: [(String, JSONValue)] = [
             ("name", .text(request.name)), ("revoked", .flag(request.revokes)), ("changed", .flag(changes)),
             // If the name has never connected, it may be misspelt.
@@ -228,11 +229,16 @@ final class RevocationHandler {
             ("ended_agents", .number(UInt64(traces.agents))), ("ended_clients", .number(UInt64(traces.clients))),
             ("keys", list(keys)), ("with_key", .flag(request.withKey)),
             // False if a restart of all nodes would lose the change.
-            ("kept", .flag(node.table.isPersistent && outcome.failure == nil)),
+            ("kept", .flag(storage.fault == nil)),
             ("failure", outcome.failure.map { .text($0) } ?? .null),
             ("told", list(outcome.reach.confirmed)), ("silent", list(outcome.reach.silent)),
             ("too_old", list(outcome.reach.withoutTable)), ("timed_out", list(outcome.reach.timedOut)),
         ]
-        return .json(.object(fields + asked))
+        // Without a disk, a restart loses the revocation too, so it cannot undo a restore.
+        guard let failure = storage.failure, request.revokes || node.table.isPersistent else {
+            return .json(.object(fields + asked))
+        }
+        let body: JSONValue = .object([("error", .text(failure))] + fields + asked)
+        return .json(TableStorage.unstoredStatus, body: body.text)
     }
 }

@@ -21,9 +21,10 @@ public enum AdminQuery {
     }
 
     /// As `get`, with another method.
+    /// - Parameter accepted: an error status whose body is returned too.
     public static func send(
         _ method: String, _ path: String, json: JSONValue? = nil, to server: StatusConfiguration,
-        timeout: TimeAmount = .seconds(15)
+        timeout: TimeAmount = .seconds(15), accepting accepted: UInt16? = nil
     ) throws(HTTPClientError) -> String {
         var request = HTTPClientRequest(url: server.url, target: path, timeout: timeout)
         request.method = method
@@ -33,7 +34,7 @@ public enum AdminQuery {
         let token = try token(server)
         if !token.isEmpty { request.fields = [("authorization", "Bearer \(token)")] }
         let reply = try BlockingHTTPClient.fetchResponse(to: request)
-        guard reply.status == 200 else {
+        guard reply.status == 200 || reply.status == accepted else {
             var error = Self.makeError(for: reply, to: request, token: token)
             if reply.status == 401, !server.signingFailure.isEmpty { error.reason += " (\(server.signingFailure))" }
             throw error

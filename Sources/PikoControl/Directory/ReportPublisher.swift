@@ -53,6 +53,8 @@ final class ReportPublisher {
     private var faults = DirectoryReport()
     private var faultsPacer = ScanPacer()
     private var pacer = ReportPacer()
+    /// Whether the last announcement of features had `TableStorage.feature`.
+    private var storedTable: Bool?
     var hook: ReportHook?
 
     init(_ node: ServerNode, gossip: LoopBound<GossipShell>, on loop: EventLoop) {
@@ -73,6 +75,9 @@ final class ReportPublisher {
         node.directory.handle(.tick) { endpoint, text in gossip.post { $0.publish(departure: text, of: endpoint) } }
         restoreRequestedOfflineEndpoints()
         syncRevokedEndpoints()
+        if case let stores = node.storesTable, exchange(&storedTable, with: stores) != stores {
+            gossip.post { [node] in $0.announce(features: node.announcedFeatures) }
+        }
 
         let report = makeReport(of: node.directory.snapshot, now: WallTime.now)
         guard let hook else { return publish(report, with: ReportAttachment()) }

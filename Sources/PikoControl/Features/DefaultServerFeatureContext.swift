@@ -35,6 +35,10 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
         configuration.cluster.gossip.keys.isEmpty && !peers.isEmpty ? RevocationHandler.missingGossipKeysMessage : nil
     }
 
+    func tableStorage(after report: TableBroadcast.DeliveryReport?) -> TableStorage {
+        TableStorage(of: node, after: report)
+    }
+
     func makeDiagnosticsSource() -> NodeDiagnosticsSource {
         NodeDiagnosticsSource(node, gossip: gossip, adminRefusals: adminRefusals, on: loop)
     }

@@ -26,6 +26,8 @@ package protocol ServerFeatureContext {
     var hasReadTable: Bool { get }
     /// Why peers would not receive a new entry; nil if they would.
     var tableSharingProblem: String? { get }
+    /// - Parameter report: the result of a write; nil before it.
+    func tableStorage(after report: TableBroadcast.DeliveryReport?) -> TableStorage
     /// Writes entries, and waits for the disk and for the peers.
     func writeAndBroadcastEntries<Value>(
         _ kind: TableKind<Value>, entries: [(name: String, value: Value?)],

@@ -11,7 +11,8 @@ extension ServerNode {
     var announcedFeatures: [String] {
         let pin: [String] = configuration.proxy.auth.server.map { [$0.pin.description] } ?? []
         let encryption: [String] = tls.cluster == nil ? [] : [ClusterTLS.feature]
-        return features.announced + [RelayedDialAttestation.feature] + encryption + pin
+        let storage: [String] = storesTable ? [TableStorage.feature] : []
+        return features.announced + [RelayedDialAttestation.feature] + encryption + storage + pin
     }
 
     /// Call it after each check of the certificate files.

@@ -182,6 +182,7 @@ public struct LocalResponse {
         case 503: "Service Unavailable"
         case 504: "Gateway Timeout"
         case 505: "HTTP Version Not Supported"
+        case 507: "Insufficient Storage"
         case 508: "Loop Detected"
         default: ""
         }

@@ -99,6 +99,10 @@ extension Message {
             409, "too many devices have swapped their names", "The shared table has no room for another swap.",
             fix: "Revoke the clone instead."),
         .response(
+            409, "no node would store this change: {reason}. To allow it: --insecure on the server",
+            "No reachable node has a writable `state_dir`, so nothing was changed.",
+            fix: "Set `state_dir`, or repair its disk."),
+        .response(
             421, "host not served: name it in admin.hosts", "The admin port does not accept this `Host`.",
             fix: "Add the name to `admin.hosts`."),
         .response(
@@ -121,6 +125,10 @@ extension Message {
         .response(
             503, "this node has not read the shared table yet", "The node has just started, or reaches no peer.",
             fix: "Retry, or use another node."),
+        .response(
+            507, "the change is in effect, but no node stores it: {reason}. To allow it: --insecure on the server",
+            "The nodes enforce the change, but a restart of all of them would undo it.",
+            fix: "Set `state_dir` or repair its disk, and repeat the change."),
     ]
 
     /// Admin API: tenants
@@ -161,7 +169,7 @@ extension Message {
             409, "{nodes} would refuse kept tokens: upgrade first", "These nodes do not support `keep-tokens`.",
             fix: "Upgrade them."),
         .response(
-            409, "a restart would end the kept tokens: {reason}", "The node cannot store the tokens.",
+            409, "a restart would end the kept tokens: {reason}", "No node can store the tokens.",
             fix: "Set `state_dir`, or repair its disk."),
         .response(
             409, "there is no old secret: put the new line first, and the old one below it",

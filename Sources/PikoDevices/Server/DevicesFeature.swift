@@ -34,7 +34,7 @@ package final class DevicesFeature: ServerFeature {
 
         let mark = host.table.revision
         let obstacle =
-            host.tableSharingProblem
+            host.tableSharingProblem ?? host.tableStorage(after: nil).refusal
             ?? DeviceNameRegistry.swapNames(request.path[1], request.query["with"] ?? "", on: host.admission, by: by)
         if let obstacle { return completion(.error(409, message: obstacle)) }
         host.broadcastTableChanges(since: mark) { completion(.json(.object([("swapped", .flag(true))] + $0.fields))) }

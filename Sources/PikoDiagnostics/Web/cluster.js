@@ -14,10 +14,10 @@ export function queryText(parameters) {
   return text && `?${text}`;
 }
 
-async function request(path, parameters = {}, {timeout = 60000, method = 'GET', bearer = token()} = {}) {
+async function request(path, parameters = {}, {timeout = 60000, method = 'GET', bearer = token(), accepted} = {}) {
   const headers = bearer ? {authorization: `Bearer ${bearer}`} : {};
   const response = await fetch(path + queryText(parameters), {method, cache: 'no-store', headers, signal: AbortSignal.timeout(timeout)});
-  if (response.ok) return response;
+  if (response.ok || response.status === accepted) return response;
   const {error} = await response.json().catch(() => ({error: `status ${response.status}`}));
   throw Object.assign(new Error(errorSentences.get(error) ?? error), {status: response.status});
 }

@@ -34,10 +34,10 @@ export function proposeRestoring(name, id) {
 /** Revokes or restores a name, and shows the result. `tenant` is set if the name stands for one. */
 async function change(method, name, tenant = '') {
   try {
-    const result = await ask(`revoked/${encodeURIComponent(name)}`, {}, {method});
+    const result = await ask(`revoked/${encodeURIComponent(name)}`, {}, {method, accepted: 507});
     const keys = result.revoked && !tenant ? result.keys : [];
     const state = result.revoked ? (tenant ? 'suspended' : 'revoked') : 'restored';
-    showDialog(`${tenant || name} is ${state}.`, remarks({...result, known: result.known || Boolean(tenant)}, keys),
+    showDialog(`${tenant || name} is ${state}${result.error ? ', but no node stores that' : ''}.`, remarks({...result, known: result.known || Boolean(tenant)}, keys),
       keys.map((key) => make('button', {onclick: () => proposeRevoking(key)}, `Revoke ${key}, too`)),
       result.changed && make('button', {onclick: () => change(result.revoked ? 'DELETE' : 'PUT', name, tenant)}, 'Undo'), closing('Close'));
   } catch (error) {
@@ -48,11 +48,11 @@ async function change(method, name, tenant = '') {
 }
 
 /** Notes about the result of a revocation. `piko server revoke` prints the same ones. */
-const remarks = ({known, similar, ended_agents: agents, ended_clients: clients, kept, failure, silent, timed_out: seeds, too_old: old}, keys) => [
+const remarks = ({revoked, known, similar, ended_agents: agents, ended_clients: clients, kept, failure, silent, timed_out: seeds, too_old: old}, keys) => [
   agents + clients > 0 && `Closed: ${[agents && count(agents, 'tunnel'), clients && count(clients, 'connection')].filter(Boolean).join(', ')}.`,
   !known && `This subject has not connected since the servers started: ${similar ? `did you mean ${similar}?` : 'check its spelling.'}`,
   keys.length && `It authenticated with the token ${list(keys)}. If others have that token, revoke it too.`,
-  !kept && `This change is lost if all nodes restart: ${failure ?? 'set state_dir'}.`,
+  !kept && (revoked || failure) && `This change is lost if all nodes restart: ${failure ?? 'set state_dir'}.`,
   silent.length && `No response from ${list(silent.map(nodeName))}, which gets the change when it is reachable again.`,
   seeds?.length && `${list(seeds)} in cluster.join timed out: a node at that address may lack this change.`,
   old.length && `But ${list(old.map(nodeName))} does not enforce it: its version is too old, or it has no gossip keys.`,
