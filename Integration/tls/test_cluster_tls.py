@@ -224,6 +224,21 @@ def test_a_full_node_refuses_a_peer_inside_tls(piko, service):
 
 
 @pytest.mark.slow
+def test_a_handshake_that_waits_as_in_a_burst_is_not_given_up(piko, service):
+    with Link(None) as link:
+        front = piko.server(*keys(OLD), "--proxy.queue-timeout", "0")
+        home = piko.server(*keys(OLD), "--cluster.join", front.gossip, "--proxy.advertise-addr", link.addr)
+        link.behind = home.proxy
+        service.fresh(echo)
+        piko.agent("http", home, "web", service.addr)
+
+        with ThreadPoolExecutor() as pool, link.stalled():
+            answer = pool.submit(post, front)
+            time.sleep(2.5)
+        assert answer.result() == (200, PAYLOAD)
+
+
+@pytest.mark.slow
 def test_requests_wait_for_the_handshake_of_a_peer_that_pauses(piko, service):
     front, home = piko.servers(2, keys(OLD))
     service.fresh(echo)

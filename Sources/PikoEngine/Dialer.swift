@@ -62,6 +62,8 @@ public final class Dialer: ConnectionHandler {
     private let last: [SocketAddress]
     private var maxSegment: UInt16 = 0
     private var isNarrow = false
+    /// Gives the TLS handshake a timeout of its own, from when TCP has connected. Set it right after `dial`.
+    public var handshakeTimeout: TimeAmount?
     /// The addresses that have not been tried yet, in reverse order.
     private var remaining: [SocketAddress] = []
     /// Connections that are not open yet.
@@ -254,7 +256,7 @@ public final class Dialer: ConnectionHandler {
 
     private func shakeHands(on connection: Connection, _ context: TLSContext, _ peer: String) {
         step = .tls
-        let left = pending.timeLeft
+        let left = handshakeTimeout ?? pending.timeLeft
         do throws(EngineError) {
             secured = try connection.startTLS(
                 context, peer: peer, acceptsHTTP2: acceptsHTTP2, timeout: left == .zero ? .seconds(10) : left,

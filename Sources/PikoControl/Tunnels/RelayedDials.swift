@@ -157,6 +157,7 @@ private final class DialRelay: ConnectionHandler {
                 connection.startReading()
             }
         }
+        dialer?.handshakeTimeout = tls?.handshakeTimeout
     }
 
     func abort() {

@@ -132,6 +132,7 @@ final class PeerProber {
                 if error == .timeout, !isRepeated { dial(port: port, at: text, of: id, isRepeated: true) }
             }
         }
+        if isPreShared { dials[key]?.handshakeTimeout = FailoverTiming.maxPeerSilence }
     }
 
     /// A dial alone succeeds through an MTU black hole, and at a node whose loops are blocked. Any response counts.

@@ -244,6 +244,7 @@ package final class ConnectionPool {
             host: settings.host, port: settings.port, timeout: settings.dialTimeout, tls: settings.tls?.context,
             serverName: serverName, acceptsHTTP2: prefersHTTP2, isNarrow: settings.dialsNarrow, on: loop
         ) { [self] in didDial($0, key) }
+        dialer.handshakeTimeout = settings.tls?.handshakeTimeout
         pendingDials[key] = PendingDial(
             receiver: receiver, handler: handler, dialer: dialer, start: loop.now, prefersHTTP2: prefersHTTP2)
     }

@@ -77,6 +77,10 @@ public final class TLSIdentity: Sendable {
         reading = Mutex(Reading(context: context, stamps: [], seen: [], readAt: .now))
     }
 
+    /// For `Dialer.handshakeTimeout`. In a burst, a peer's handshakes wait in line for longer than its dial timeout.
+    /// Repeating them would only lengthen the line, and gossip ends the wait for a peer that has stopped.
+    package var handshakeTimeout: TimeAmount? { isPreShared ? .seconds(10) : nil }
+
     /// The context for new connections. Any thread.
     public var context: TLSContext {
         reading.withLock {
