@@ -61,6 +61,9 @@ bool cuv_tls_use_psks(cuv_tls_context *context, const cuv_tls_config *config) {
     SSL_CTX_set_min_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_set_max_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_clear_options(raw, SSL_OP_ALLOW_NO_DHE_KEX);
+    // A system's openssl.cnf may prefer P-384, which makes a handshake several times as expensive. If OpenSSL lacks one
+    // of these groups, the system's list stays.
+    SSL_CTX_set1_groups_list(raw, "X25519:P-256");
     if (config->server) {
         // A ticket would outlive the removal of its key.
         SSL_CTX_set_num_tickets(raw, 0);
