@@ -2,12 +2,10 @@
 # Records the TCP and UDP payloads on all links of the test's machines, apart from loopback.
 
 import collections
-import select
+import contextlib
 import socket
 import struct
 from typing import NamedTuple
-
-from harness.background import Background
 
 ETH_P_ALL, ETH_P_IP, SOL_PACKET, PACKET_STATISTICS, SO_RCVBUFFORCE = 3, 0x800, 263, 6, 33
 
@@ -21,29 +19,34 @@ class Flow(NamedTuple):
 
 def open_tap():
     tap = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ETH_P_ALL))
-    tap.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 64 << 20)
+    tap.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 256 << 20)
+    tap.setblocking(False)
     return tap
 
 
-class Capture(Background):
-    """`packets` has the flow and the payload of each packet, and the link on which it arrived."""
+class Capture:
+    """The kernel keeps the packets until `read`. `packets` has the flow and the payload of each, and its link."""
 
     def __init__(self, machines):
         self.taps = {machine.within(open_tap): machine.name for machine in machines}
         self.packets = []
-        self.dropped = 0
-        super().__init__()
 
-    def run(self):
-        while (ready := select.select(list(self.taps), [], [], 0.1)[0]) or not self.stopped.is_set():
-            for tap in ready:
-                packet, (link, protocol, direction, *_) = tap.recvfrom(1 << 17)
-                if protocol == ETH_P_IP and direction != socket.PACKET_OUTGOING and link != "lo":
-                    self.record(packet, (self.taps[tap], link))
+    def read(self):
+        """Returns the packets that have arrived since the last call."""
+        known = len(self.packets)
+        for tap, machine in self.taps.items():
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    packet, (link, protocol, direction, *_) = tap.recvfrom(1 << 17)
+                    if protocol == ETH_P_IP and direction != socket.PACKET_OUTGOING and link != "lo":
+                        self.record(packet, (machine, link))
+            _, dropped = struct.unpack("II", tap.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))
+            assert not dropped, f"the capture on {machine} has lost packets"
+        return self.packets[known:]
 
+    def close(self):
         for tap in self.taps:
-            with tap:
-                self.dropped += struct.unpack("II", tap.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))[1]
+            tap.close()
 
     def record(self, packet, link):
         segment = packet[(packet[0] & 15) * 4:]

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 # The guide's servers behind their ingress, a customer's agents and psql through a forward, as the network sees them.
 
+import contextlib
 import secrets
 
 import pytest
@@ -45,14 +46,15 @@ def test_only_the_hop_from_the_ingress_shows_tokens_and_payloads(kubernetes, she
     admin, url = "kubectl exec piko-0 -- /piko", f"--connect.url https://{DOMAIN}"
 
     def repeat_until_it_crosses_nodes(port, work):
-        """The ingress chooses the node, which may be the one with the tunnel."""
-        for _ in range(20):
-            begin = len(capture.packets)
+        """The ingress may choose the node with the tunnel, and at first it knows only one."""
+
+        def crosses():
+            capture.read()
             work()
-            if any(flow.destination_port == port and {flow.source, flow.destination} <= nodes and len(payload) > 100
-                   for flow, payload, _ in capture.packets[begin:]):
-                return
-        pytest.fail(f"no node has sent anything to the port {port} of a peer")
+            return any(flow.destination_port == port and {flow.source, flow.destination} <= nodes and len(payload) > 100
+                       for flow, payload, _ in capture.read())
+
+        eventually(crosses, 30, f"a node sends to the port {port} of a peer")
 
     def request():
         assert kubernetes.fetch(f"{INGRESS}:443", f"/{path}", client, f"acme-web.{DOMAIN}") == (200, "hello\n")
@@ -64,7 +66,7 @@ def test_only_the_hop_from_the_ingress_shows_tokens_and_payloads(kubernetes, she
     def has_agents():
         return {"acme-db", "acme-web"} <= set(shell(f"{admin} server status agents").split())
 
-    with Capture([kubernetes.control, *kubernetes.workers, kubernetes.outside]) as capture:
+    with contextlib.closing(Capture([kubernetes.control, *kubernetes.workers, kubernetes.outside])) as capture:
         client = shell(f"{admin} token client '*' --name ann | tee capture-ann.token").strip()
         shell(f"""
             {admin} server tenant add acme > capture-acme.token
@@ -82,7 +84,6 @@ def test_only_the_hop_from_the_ingress_shows_tokens_and_payloads(kubernetes, she
         return bool(ends.keys() & ingress) and any(ends.get(node) in (PROXY, UPSTREAM) for node in nodes)
 
     print(f"{len(capture.packets)} packets")
-    assert not capture.dropped
     readable = {text: capture.flows_with(text) for text in (TOKEN, path, "hello\n", row)}
     assert all(any(map(is_ingress_hop, flows)) for flows in readable.values()), "the capture finds each text"
     assert not {(text, flow) for text, flows in readable.items() for flow in flows if not is_ingress_hop(flow)}
