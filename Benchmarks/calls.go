@@ -74,7 +74,7 @@ func batch(client *http.Client, url string, isGRPC bool, up, down, count int) fl
 			defer calls.Done()
 			body, length := message(up, isGRPC)
 			request, _ := http.NewRequest("POST", url, body)
-			request.Host = "bench.test"
+			request.Host = "bench.localhost"
 			request.Header.Set("x-piko-endpoint", "bench")
 			request.Header.Set("x-size", fmt.Sprint(down))
 			if isGRPC {

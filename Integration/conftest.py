@@ -76,6 +76,7 @@ def pytest_configure(config):
     config.add_cleanup(configuration.cleanup)
     os.chmod(configuration.name, 0o755)
     os.environ["XDG_CONFIG_HOME"] = configuration.name
+    os.environ.pop("PIKO_INSECURE", None)
     needs.extend_path()
     sys.addaudithook(needs.require_started_program)
     # Some tests open thousands of connections, and a login shell permits 1,024.
@@ -151,6 +152,12 @@ def begin_with_patient(items):
     for number, item in enumerate(patient):
         others.insert(number % workers * len(items) // workers, item)
     items[:] = others
+
+
+@pytest.fixture(autouse=True)
+def _insecure(request, monkeypatch):
+    if request.node.get_closest_marker("insecure"):
+        monkeypatch.setenv("PIKO_INSECURE", "1")
 
 
 @pytest.fixture(scope="session")

@@ -26,7 +26,7 @@ from .subjects import (
     tcp_service,
 )
 
-HOST = f"{ENDPOINT}.test"
+HOST = f"{ENDPOINT}.localhost"
 Sample = dict[str, float]
 Start = Callable[[Stage, int], Chain]
 # Runs a load through a chain for some seconds.

@@ -18,7 +18,7 @@ from typing import Any
 from . import link
 from .figure import Figure
 from .link import NODE, SITE, Link, Network, run, together, within
-from .subjects import ENDPOINT, piko
+from .subjects import ENDPOINT, INSECURE, piko
 
 PORT, SERVICE = 7000, 7001
 DELAY = 0.025
@@ -45,7 +45,7 @@ def network(loss: float, mbit: int = 1000, blocks_udp: bool = False) -> Iterator
         ports = f"ports: [{{addr: '127.0.0.1:{PORT}', protocol: udp, endpoint_id: {ENDPOINT}}}]\n"
         piko(stage, "server", "server", "--config.path", stage.write("udp.yaml", ports),
              "--upstream.bind-addr", f"{NODE}:8001", "--cluster.gossip.bind-addr", "127.0.0.1:8003",
-             prefix=within(node))
+             prefix=(*within(node), *INSECURE))
         piko(stage, "agent", "agent", "udp", ENDPOINT, f"127.0.0.1:{SERVICE}", "--connect.url", f"http://{NODE}:8001",
              prefix=within(agent))
         yield net

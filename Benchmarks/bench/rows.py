@@ -20,7 +20,7 @@ from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, http_service, 
                        piko_grpc_chain, piko_guarded_chain, piko_http_chain, piko_server, piko_tcp_chain,
                        piko_two_node_chain, server_ports, tcp_service, token)
 
-HOST = ENDPOINT + ".test"
+HOST = ENDPOINT + ".localhost"
 GIBIBYTE = 1 << 30
 IDLE_TUNNELS = 8000
 ROUND_TRIP_MS = 50
@@ -323,14 +323,14 @@ def idle(plan):
         server, proxy, upstream = piko_server(stage)
         one = listeners_file(stage, "one.yaml", ["first"], service, upstream)
         small_agent = piko(stage, "piko-agent-one", "agent", "start", "--config.path", one, "--engine.loops", "1")
-        wait_answer(stage, proxy, "first.test")
+        wait_answer(stage, proxy, "first.localhost")
         before = rss_kib(server), rss_kib(small_agent)
         many = listeners_file(
             stage, "many.yaml", [f"idle-{number}" for number in range(IDLE_TUNNELS)], service, upstream
         )
         agent = piko(stage, "piko-agent-many", "agent", "start", "--config.path", many, "--engine.loops", "1")
         wait_tunnels(stage, upstream, IDLE_TUNNELS + 1)
-        wait_answer(stage, proxy, f"idle-{IDLE_TUNNELS - 1}.test")
+        wait_answer(stage, proxy, f"idle-{IDLE_TUNNELS - 1}.localhost")
         after = rss_kib(server), rss_kib(agent)
         print(f"    server {before[0]} to {after[0]} KiB, agent {before[1]} to {after[1]} KiB")
     for figure, start, end in zip(figures, before, after):
@@ -358,7 +358,7 @@ def established(port):
 TWO_HOSTS = """
 local number = 0
 function setup(thread) thread:set("number", number); number = number + 1 end
-function init(args) wrk.headers["Host"] = "two-" .. number .. ".test" end
+function init(args) wrk.headers["Host"] = "two-" .. number .. ".localhost" end
 """
 
 
@@ -370,8 +370,8 @@ def loops(plan):
         service, script, chains = http_service(stage), stage.write("hosts.lua", TWO_HOSTS), []
         for count in (1, 2):
             chains.append(two_tunnels(stage, service, count))
-            wait_answer(stage, chains[-1].port, "two-0.test")
-            wait_answer(stage, chains[-1].port, "two-1.test")
+            wait_answer(stage, chains[-1].port, "two-0.localhost")
+            wait_answer(stage, chains[-1].port, "two-1.localhost")
 
         def measure(chain):
             return load.wrk(f"http://127.0.0.1:{chain.port}/", 32, plan.seconds, HOST, threads=2, script=script)

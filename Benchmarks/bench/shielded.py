@@ -5,7 +5,7 @@
 import subprocess
 
 from .process import free_ports
-from .subjects import ACCESS_LOG, Chain, ENDPOINT, nginx, piko, server_ports
+from .subjects import INSECURE, ACCESS_LOG, Chain, ENDPOINT, nginx, piko, server_ports
 
 SHIELD = """
     ssl_certificate {cert}; ssl_certificate_key {key}; ssl_protocols TLSv1.2 TLSv1.3; ssl_session_tickets on;
@@ -74,7 +74,8 @@ def piko_tls_server(stage, with_admin=False, upstream_address="127.0.0.1"):
     proxy, upstream, binds = server_ports()
     binds[binds.index("--upstream.bind-addr") + 1] = f"{upstream_address}:{upstream}"
     flags = [word for port in ("proxy", "upstream") for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
-    process = piko(stage, "piko-server", "server", *binds, *flags, "--proxy.access-log.disable", "--engine.loops", "1")
+    process = piko(stage, "piko-server", "server", *binds, *flags, "--proxy.access-log.disable", "--engine.loops", "1",
+                   prefix=() if upstream_address == "127.0.0.1" else INSECURE)
     stage.wait_port(proxy)
     stage.wait_port(upstream)
     if with_admin:

@@ -15,7 +15,7 @@ from .process import BenchError, Stage
 from .shielded import identity, piko_tls_server
 from .subjects import ENDPOINT, http_service, piko
 
-HOST = ENDPOINT + ".test"
+HOST = ENDPOINT + ".localhost"
 SIZES = (1000, 4000, 15000)
 # Each process of agents dials an address of its own: one client address has too few ports for 15,000 connections to
 # the same one.

@@ -175,7 +175,14 @@ def piko(stage, name, *args, prefix=(), level="warn"):
     """Starts the program. `prefix`: a command that runs it, such as nice."""
     if not os.access(PIKO, os.X_OK):
         raise BenchError(f"{PIKO} is missing: make build")
+    if args[0] == "server" and "--config.path" not in args:
+        # Not the file of this machine's real server.
+        args = (*args, "--config.path", stage.write("defaults.yaml", "grace_period: 1m"))
     return stage.start(name, *prefix, PIKO, *args, "--log.level", level)
+
+
+# The prefix for a server with open ports. The previous release ignores the variable, but would refuse the flag.
+INSECURE = ("env", "PIKO_INSECURE=1")
 
 
 def server_ports():
@@ -248,7 +255,7 @@ def piko_grpc_chain(stage, service):
     return piko_http_chain(stage, service, flags=["--upstream-protocol", "h2c"])
 
 
-SECRET = "a secret of the benchmarks"
+SECRET = "a secret of the benchmarks, which nobody else has"
 
 
 def signed(claims, secret):

@@ -13,7 +13,7 @@ from .process import BenchError, Stage
 from .shielded import identity, nginx_hop, nginx_tls_chain, piko_tls_chain, piko_tls_server
 from .subjects import Chain, ENDPOINT, http_service
 
-HOST = ENDPOINT + ".test"
+HOST = ENDPOINT + ".localhost"
 CLIENTS = 4
 
 

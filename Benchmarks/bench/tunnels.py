@@ -17,9 +17,9 @@ from typing import Any
 from .link import together, within
 from .process import Stage, free_ports
 from .production import HOME, until, wait_listener
-from .subjects import ENDPOINT, PIKO, signed
+from .subjects import ENDPOINT, INSECURE, PIKO, signed
 
-HOST = f"{ENDPOINT}.test"
+HOST = f"{ENDPOINT}.localhost"
 VARIABLES = {"Piko 0.9": ["PIKO_ORIGINAL"], "frp": ["FRPS", "FRPC"], "chisel": ["CHISEL"]}
 SECRET = secrets.token_hex(24)
 # The commands of the server, the agent and the forward.
@@ -82,7 +82,7 @@ def piko_commands(program: str, flags: list[str], at: Layout) -> Commands:
         return ["--connect.url", f"https://{at.host}:{port}", "--connect.tls.root-cas", cert, "--connect.token", token,
                 *quiet, *flags]
 
-    return ([program, "server", "--config.path", at.file(settings), *quiet],
+    return ([*(() if at.host == HOME else INSECURE), program, "server", "--config.path", at.file(settings), *quiet],
             [program, "agent", *service, *connect(at.dialed)],
             [program, "forward", "tcp", f"{HOME}:{at.port}", ENDPOINT, *connect(proxy)])
 

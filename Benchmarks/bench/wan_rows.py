@@ -18,7 +18,7 @@ from typing import Any
 from .figure import Figure
 from .link import NODE, SITE, Link, Network, network, together, within
 from .process import BenchError, machine_busy
-from .subjects import ENDPOINT, piko
+from .subjects import ENDPOINT, INSECURE, piko
 from .wan_load import (
     Results,
     Service,
@@ -159,7 +159,7 @@ def start_piko(net: Network, row: Row) -> int:
     # Without a gossip key, nodes cannot relay a lane's dial, so the agent retries until it reaches the right node.
     keyed = ["--cluster.gossip.keys", secrets.token_hex(32)]
     piko(net.stage, "server", "server", "--config.path", net.stage.write("server.yaml", ports), *tls, *keyed,
-         "--cluster.gossip.bind-addr", f"{HOME}:{GOSSIP}", prefix=within(net.node))
+         "--cluster.gossip.bind-addr", f"{HOME}:{GOSSIP}", prefix=(*within(net.node), *INSECURE))
     for step in range(10, 10 * row.nodes, 10):
         binds = {"proxy": PROXY, "upstream": UPSTREAM, "admin": ADMIN, "cluster.gossip": GOSSIP}
         flags = [word for key, port in binds.items() for word in (f"--{key}.bind-addr", f"{HOME}:{port + step}")]

@@ -45,7 +45,7 @@ class Site:
         file = directory / "server.yaml"
         file.write_text(RULES)
         self.flags = [
-            *("--config.path", file, "--proxy.public-url", f"https://*.{DOMAIN}"),
+            *("--config.path", file, "--proxy.public-url", f"https://*.{DOMAIN}", "--insecure"),
             *("--login.issuer", self.provider.url, "--login.client-id", CLIENT, "--login.client-secret", SECRET),
             *("--proxy.auth.hmac-secret-key", TOKENS),
             *(["--cluster.gossip.keys", "0b" * 32] if nodes > 1 else []),
@@ -351,6 +351,7 @@ def test_networks_and_permission_requests(site):
     assert stranger.send(f"https://web.{DOMAIN}/", "OPTIONS", asks[:1]).status == 401
 
 
+@pytest.mark.insecure
 def test_a_load_balancer_that_does_not_name_its_clients_lets_nobody_in(site, tmp_path):
     """It may be in the permitted network itself."""
     file = tmp_path / "server.yaml"

@@ -256,6 +256,7 @@ def explore(piko, tmp_path, seed, nodes, requests):
     return found, served
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(
     ("seeds", "nodes"),
     [

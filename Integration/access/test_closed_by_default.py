@@ -179,9 +179,7 @@ def test_a_tenant_serves_its_own_endpoints_only(piko, tmp_path):
     file = tmp_path / "piko.yaml"
     tenants = "upstream:\n  tenants:\n    - {id: acme, auth: {hmac_secret_key: %s}%s}\n"
     file.write_text(tenants % (f'"{SECRET}"', ""))
-    open_to_all = piko.server("--config.path", file)  # as in Piko 0.9
-    line = open_to_all.wait_line(lambda line: line["msg"] == "tenant without endpoints")
-    assert "agents of acme can serve every endpoint" in line["error"] and '["*"]' in line["error"]
+    open_to_all = piko.server("--config.path", file, "--insecure")  # as in Piko 0.9
     file.write_text(tenants % (f'"{SECRET}"', ", endpoints: ['acme-*', shop]"))
     node = piko.server("--config.path", file)
     headers = [bearer(token()), ("x-piko-tenant-id", "acme")]

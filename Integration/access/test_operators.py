@@ -107,6 +107,7 @@ def test_a_reload_that_names_the_first_operator_closes_the_port(office):
     eventually(lambda: node.ask("/status/overview").status == 401)
 
 
+@pytest.mark.insecure
 def test_a_reload_adds_no_rules_for_people_where_nobody_can_log_in(office):
     rules = office.piko.directory / "open.yaml"
     rules.write_text("{}")

@@ -209,6 +209,7 @@ def test_other_nodes_also_protect_the_routes_of_an_exclusive_agent(piko, tmp_pat
             serving(second, "shop/login", "ben")
 
 
+@pytest.mark.insecure
 def test_the_tenant_with_the_more_specific_pattern_owns_a_name(piko, tmp_path):
     patterns = {"acme": ["acme-*"], "corp": ["acme-corp-*"], "twin": ["acme-corp-*"], "old": None}
     tenants = [{"id": name, **AUTH, **({"endpoints": own} if own else {})} for name, own in patterns.items()]

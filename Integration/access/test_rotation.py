@@ -76,6 +76,7 @@ def test_rotate_the_secret_of_a_tenant(piko):
     assert server.ask(key, tenant_id="b", device=SECRET)[0] == 401
 
 
+@pytest.mark.insecure
 def test_rotate_the_secret_that_a_server_with_a_domain_generates(piko):
     server = Server(piko, "node", upstream={}, domain="piko.example.com", acme={"disable": True})
     file = server.state / "agents.secret"

@@ -206,6 +206,7 @@ def test_a_running_cluster_adopts_the_secret_as_the_manual_describes(piko, servi
     assert serves(first.proxy, "site") and not serves(first.proxy, "shop")
 
 
+@pytest.mark.insecure
 def test_existing_stands_for_the_secret_that_a_server_with_a_domain_has_generated(piko):
     server = PrivateServer(piko, "one", domain="example.com", acme={"disable": True})
     former = server.token("agent", "*")

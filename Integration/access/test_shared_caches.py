@@ -100,7 +100,7 @@ def cluster(tmp_path_factory, loops):
     with contextlib.ExitStack() as stack:
         service = stack.enter_context(Service(files))
         stack.callback(piko.stop)
-        office = stack.enter_context(contextlib.closing(Office(piko, RULES)))
+        office = stack.enter_context(contextlib.closing(Office(piko, RULES, "--insecure")))
         piko.agent("tcp", office.node, "raw", service.addr)
         piko.agent("http", office.node, "picky", service.addr, "--allow", "token")
         for name in ("open", "open/reports", "other", "office", "sso", "api", "checked-docs"):

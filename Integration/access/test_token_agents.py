@@ -148,6 +148,7 @@ def test_an_agent_exits_if_its_token_file_is_invalid_at_startup(bare, service, t
     assert "connect.token_file: expected a" in agent.log
 
 
+@pytest.mark.insecure
 def test_tenants_have_their_own_keys(bare, service, tmp_path):
     file = tmp_path / "server.yaml"
     file.write_text("""
@@ -248,6 +249,7 @@ def test_a_forwarded_admin_request_keeps_its_token(bare):
     assert ask().status == 401 and second.ready
 
 
+@pytest.mark.insecure
 def test_agents_of_a_removed_tenant_are_disconnected(bare, service, tmp_path):
     file = tmp_path / "server.yaml"
 
@@ -268,6 +270,7 @@ def test_agents_of_a_removed_tenant_are_disconnected(bare, service, tmp_path):
     assert node.listeners("web") == 1 and fetch(node.proxy, "web").body == b"hello"
 
 
+@pytest.mark.insecure
 def test_sighup_reloads_keys_and_tenants_and_ignores_an_invalid_configuration(bare, service, tmp_path):
     file = tmp_path / "server.yaml"
 

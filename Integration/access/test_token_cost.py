@@ -17,7 +17,7 @@ BOUND, BUSY_BOUND = 1.1, 1.4
 ROUNDS = 11
 LONG_ROUNDS = 31  # with fewer rounds the median varies too much
 QUIET = "--proxy.access-log.disable"
-SECRET = "a secret of this test"
+SECRET = "a secret of this test, which nobody else has"
 CLAIMS = {
     "iss": "https://issuer.example.com/",
     "aud": ["piko", "other"],

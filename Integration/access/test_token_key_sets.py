@@ -153,7 +153,7 @@ def test_sighup_keeps_the_keys_of_an_issuer_that_is_down(site, tmp_path):
     with Issuer(key_set(a=A)) as issuer:
         ask = site(issuer.url, "--config.path", file)
         assert ask(signed(A, "a")).status == 200
-    file.write_text("admin: {auth: {hmac_secret_key: another}}")
+    file.write_text("admin: {auth: {hmac_secret_key: another secret of more than 32 bytes}}")
     ask.node.signal(signal.SIGHUP)
     eventually(lambda: fetch(ask.node.admin, "admin", "/metrics").status == 401, 10)
     assert ask(signed(A, "a", iss="new to the node")).status == 200

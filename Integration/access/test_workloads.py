@@ -260,6 +260,7 @@ def check(piko, tmp_path, **sections):
     return done.child.returncode, done.log
 
 
+@pytest.mark.insecure
 def test_the_check_refuses_unsafe_or_ambiguous_entries(piko, tmp_path, platform):
     good = platform.entry(reach=["orders"])
     other = {**good, "name": "other", "subjects": ["other"]}
@@ -287,6 +288,7 @@ def test_the_check_refuses_unsafe_or_ambiguous_entries(piko, tmp_path, platform)
         assert status != 0 and error in log, log
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("subject, warns", [
     ("repo:acme/app:environment:production", True), ("repo:acme/app:ref:refs/heads/a@1", True),
     ("repository_owner:acme", True), ("project_path:acme/app:ref_type:branch:ref:main", True),

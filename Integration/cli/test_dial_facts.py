@@ -156,6 +156,7 @@ def test_a_reset_of_the_tls_hello_is_not_taken_for_a_closed_port(piko, front):
         assert "closed in the TLS handshake" in line["hint"]
 
 
+@pytest.mark.insecure
 def test_a_platform_with_one_port_leads_to_the_domain_and_the_advice_works(piko, front, remote, tmp_path):
     authority = Authority(tmp_path)
     identity, flags = authority.identity("DNS:piko.test"), (*remote, "--connect.tls.root-cas", authority.roots)
@@ -342,6 +343,7 @@ def test_a_service_with_a_name_gets_a_notice_about_the_host_header(piko):
     assert "Host: wiki.test" in agents[0].log
 
 
+@pytest.mark.insecure
 def test_a_host_that_the_ingress_has_replaced_is_shown(piko, front, remote, tmp_path):
     authority = Authority(tmp_path)
     node = piko.server("--domain", "piko.test", "--proxy.domains", "piko.test", "--acme.disable", "--state-dir", tmp_path)

@@ -64,6 +64,7 @@ def test_a_file_that_cannot_be_read_is_an_error_for_secrets_and_restrictions(run
     assert 'the file in X_FILE, "none", cannot be read' in error
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("empty", [
     "tenants: ", "tenants: $NONE", "tenants: '${NONE:}'", "auth: {rsa_public_key: '${NONE:}'}",
     "auth: {jwks: {endpoint: '${NONE:}'}}",
@@ -74,6 +75,7 @@ def test_an_empty_key_is_accepted_only_where_the_port_still_asks_for_tokens(run,
     assert run(*words, "--upstream.auth.hmac-secret-key", SECRET).out == VALID
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(("secret", "out"), [(SECRET, VALID), ("''", ""), ("'${NONE:}'", "")])
 def test_empty_tenants_need_a_key_with_a_value_in_the_file(run, file, secret, out):
     text = f"upstream:\n  tenants:\n  auth:\n    hmac_secret_key: {secret}\n"

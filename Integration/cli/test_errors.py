@@ -173,7 +173,7 @@ def test_a_mistake_in_another_command_is_a_one_line_error(run, words, error):
     ("server", "--upstream.tls.client-cas", "a path"),
     ("server", "--proxy.tls.client.root-cas", "a path"),
     ("server", "--cluster.gossip.keys", "different keys of 32 bytes, each in 64 hex digits or in base64"),
-    ("server", "--config.path", "a path"),
+    ("agent start", "--config.path", "a path"),
     ("agent http e 1", "--connect.token", "visible ASCII characters without spaces"),
     ("agent tcp e 1", "--connect.token-file", "a path"),
     ("forward 1 e", "--connect.token", "visible ASCII characters without spaces"),
@@ -217,6 +217,7 @@ def test_an_error_does_not_show_the_secrets_in_a_url(run, words, shown):
     assert error == shown or error.endswith(f'got "{shown}"'), error
 
 
+@pytest.mark.insecure
 def test_the_query_of_a_jwks_url_is_not_logged(run):
     endpoint = "http://127.0.0.1:1/keys?key=hunter2"
     words = f"server --log.level debug --proxy.auth.jwks.endpoint {endpoint} --proxy.bind-addr 203.0.113.1:1"
@@ -249,6 +250,7 @@ def test_the_reason_for_a_failed_start_is_json_if_the_log_is(run, file):
     assert run("server", "--log.format", "text", "--config.path", in_file).error.startswith("piko.yaml:2: ")
 
 
+@pytest.mark.insecure
 def test_a_login_provider_that_does_not_answer_is_a_warning(run, file):
     """The check also runs where there is no network."""
     text = "login: {issuer: 'http://127.0.0.1:1', client_id: a, client_secret: 0123456789abcdef0123456789abcdef}\n"

@@ -120,15 +120,7 @@ def test_an_empty_file_is_noticed(run, file):
     assert (ended.out, json.loads(ended.err)["msg"]) == (VALID, "no configuration")
 
 
-def test_a_tenant_without_endpoints_serves_all_and_a_short_secret_works_with_a_warning(run, file):
-    text = "upstream: {tenants: [{id: acme, auth: {hmac_secret_key: short}}]}\n"
-    ended = run("server", "--config.path", file(text), *CHECK)
-    short, tenant = map(json.loads, ended.err.splitlines())
-    assert (ended.code, ended.out) == (0, VALID)
-    assert short["msg"] == "secret is short" and "upstream.tenants[0].auth.hmac_secret_key" in short["error"]
-    assert tenant["msg"] == "tenant without endpoints" and 'endpoints: ["acme-*"]' in tenant["error"]
-
-
+@pytest.mark.insecure
 @pytest.mark.parametrize("command, text", [
     ("server", "proxy: {bind_addr: localhost, advertise_addr: 10.0.0.1}\nadmin: {bind_addr: 8002}\n"),
     ("server", ("proxy: {domains: piko.example.com, trusted_proxies: '10.0.0.0/8, ::1'}\n"
@@ -179,6 +171,7 @@ def test_variables_are_written_as_in_compose_files(run, file, text, env, error):
     assert error in ended.error if error else ended.text == VALID
 
 
+@pytest.mark.insecure
 def test_a_variable_can_come_from_a_file(run, file, tmp_path):
     (tmp_path / "secret").write_text(SECRET + "\n")
     name = file("proxy: {auth: {hmac_secret_key: $KEY}}\ncluster: {gossip: {keys: $KEYS}}\n"
@@ -205,6 +198,7 @@ def test_what_came_from_a_file_is_never_shown(piko, run, file, tmp_path):
     assert settings["proxy.timeout"] == "[redacted]"
 
 
+@pytest.mark.insecure
 def test_a_configuration_can_come_from_a_pipe(piko, tmp_path):
     """As in `piko server --config.path <(sops -d server.yaml)`. It can be read only once."""
     ports = [f"--{name}.bind-addr=127.0.0.1:{free_port()}" for name in ("proxy", "upstream", "admin", "cluster.gossip")]

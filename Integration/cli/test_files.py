@@ -209,6 +209,7 @@ def test_a_file_with_an_explicit_empty_string_for_every_key_is_accepted(run, fil
     assert run("agent", "start", "--config.path", file(agent), "--config.check").code == 0
 
 
+@pytest.mark.insecure
 def test_an_unset_variable_is_removed_from_a_string_or_list(run, file):
     text = "cluster: {join: [$PIKO_TEST_NONE]}\nproxy: {timeout: $PIKO_TEST_NONE, http: {idle_timeout: '$PIKO_TEST_NONE'}}\n"
     flags = "--config.check", "--config.expand-env"

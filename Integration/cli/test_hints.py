@@ -76,6 +76,7 @@ def test_a_removed_upgrade_header_is_named(piko, service):
                 assert "removed the Upgrade header: allow WebSockets" in hint(process)
 
 
+@pytest.mark.insecure
 def test_a_removed_upgrade_header_is_named_where_agents_use_the_port_of_clients(piko, tmp_path):
     node = piko.server("--domain", "piko.localhost", "--acme.disable", "--state-dir", tmp_path)
     with without_upgrade(node.proxy) as ingress:

@@ -118,6 +118,7 @@ def test_a_device_keeps_its_url_even_while_it_does_not_respond(machine, node, se
     assert connected(install(machine, node.upstream_url.replace("127.0.0.1", "localhost"), "device-*", service, "key")) == name
 
 
+@pytest.mark.insecure
 def test_install_names_each_listener_and_a_url_only_for_http(piko, machine, service, tmp_path):
     node = piko.server("--proxy.public-url", "https://*.piko.example.com", "--proxy.auth.hmac-secret-key", SECRET)
     listeners = "".join(
@@ -253,9 +254,9 @@ def test_a_device_keeps_its_name_when_a_file_replaces_its_flags(machine, node, s
 
 
 def test_install_does_not_replace_a_file_of_the_user_or_of_the_server(machine, node, service):
-    assert machine.piko("server", "install", "--upstream.auth.hmac-secret-key", SECRET).returncode == 0
+    assert machine.piko("server", "install", "--insecure", "--upstream.auth.hmac-secret-key", SECRET).returncode == 0
     (machine.files / "agent-web.yaml").write_text("# mine\n")
-    for done in (install(machine, node.upstream_url, "web", service, "token"), machine.piko("server", "install")):
+    for done in (install(machine, node.upstream_url, "web", service, "token"), machine.piko("server", "install", "--insecure")):
         assert done.returncode == 1 and "exists already" in done.stderr and "uninstall" not in done.stderr
     assert (machine.files / "agent-web.yaml").read_text() == "# mine\n"
     assert SECRET in (machine.files / "server.yaml").read_text()
@@ -266,10 +267,10 @@ def test_the_service_uses_the_proxy_of_the_environment(machine, node, service, t
     try:
         # Only the proxy resolves this host.
         url = node.upstream_url.replace("127.0.0.1", "piko.test")
-        done = install(machine, url, "web", service, "token", HTTP_PROXY=squid.login)
+        done = install(machine, url, "web", service, "token", HTTP_PROXY=squid.login, PIKO_INSECURE="1")
         assert connected(done) == "web" and fetch(node.proxy, "web").status == 200
         assert "p%40ss" not in done.stdout + done.stderr, "the password of the proxy"
-        again = install(machine, url, "web", service, "token")
+        again = install(machine, url, "web", service, "token", "--insecure")
         assert connected(again) == "web" and "kept connect.proxy_url" in again.stdout
         assert "p%40ss" not in again.stdout + again.stderr
         words = "forward", "install", "0", "web", "--connect.url", "https://piko.test:1"

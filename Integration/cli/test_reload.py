@@ -96,6 +96,7 @@ def test_sighup_changes_log_levels_and_the_access_log(piko, told, server, servic
     assert len(access_lines(node)) == 2
 
 
+@pytest.mark.insecure
 def test_an_empty_file_changes_nothing_that_protects_and_does_not_claim_so(piko, told, server):
     piko.tokens = None
     node = server("proxy: {auth: {hmac_secret_key: abcdef}}\n")
@@ -192,6 +193,7 @@ def test_sighup_changes_upstream_limits_and_rebalancing(piko, told, server, serv
     eventually(lambda: node.listeners("two") == 1, 20)
 
 
+@pytest.mark.insecure
 def test_settings_that_need_a_restart_are_logged_and_not_applied(told, server):
     node = server("proxy: {timeout: 20s}\n")
     line = told.reload("proxy: {timeout: 21s, advertise_addr: 'h:1'}\ncluster: {join: [a]}\n")
@@ -430,6 +432,7 @@ def test_config_check_accepts_a_valid_configuration(run, file):
     assert run("test", "cluster", "--config.check").text == "the configuration is valid\n"
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(
     "words, error",
     [
@@ -502,6 +505,7 @@ def test_the_configuration_in_effect_is_logged_at_debug_level(piko, server, serv
     )
 
 
+@pytest.mark.insecure
 def test_a_server_never_logs_its_secrets(piko, server, service):
     piko.tokens = None
     secrets = ["hmac-s3cret", "tenant-s3cret", "7f" * 32]

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the 
 HEX = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
 
 
+@pytest.mark.insecure
 def test_no_error_shows_a_secret_that_is_in_the_wrong_place(piko, authority, tmp_path):
     identity = authority.identity()
     pem = pathlib.Path(identity.key).read_text()
@@ -45,6 +46,7 @@ def test_no_error_shows_a_secret_that_is_in_the_wrong_place(piko, authority, tmp
         assert path in piko.run(*server, "--proxy.tls.key", path).log
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(
     "form",
     [
@@ -74,6 +76,7 @@ def test_a_reload_refuses_a_secret_that_is_cut_off(piko, tmp_path, form):
     node.wait_line(lambda line: line["msg"] == "configuration read again")
 
 
+@pytest.mark.insecure
 def test_a_cut_secret_is_refused_although_another_key_has_the_whole_one(piko, tmp_path):
     piko.tokens = None
     file = tmp_path / "server.yaml"

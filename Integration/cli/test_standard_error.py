@@ -43,7 +43,7 @@ def ask(proxy, count):
     """Sends `count` requests, each of which is logged as a line of about 2 KiB."""
     with Client(proxy, 10) as client:
         for _ in range(count):
-            assert client.request("nobody", "/x", headers=[("X-Long", "x" * 2000)]).response().status == 502
+            assert client.request("nobody", "/x", headers=[("X-Long", "x" * 2000)], host="localhost").response().status == 502
 
 
 def test_a_full_standard_error_pipe_does_not_block_the_server(start):
@@ -94,7 +94,7 @@ def test_a_log_file_receives_every_line(start, tmp_path):
     with open(tmp_path / "log", "wb") as log:
         _, proxy = start(stderr=log)
         ask(proxy, 300)
-        assert fetch(proxy, "nobody", "/last").status == 502
+        assert fetch(proxy, "nobody", "/last", host="localhost").status == 502
     path = tmp_path / "log"
     eventually(lambda: b"/last" in path.read_bytes().rpartition(b"\n")[0])
     requests = [line for line in map(json.loads, path.read_text().splitlines()) if line["msg"] == "request"]

@@ -78,6 +78,7 @@ def terminal(loops):
             assert terminal.stop()[0] == 0, terminal.text
 
 
+@pytest.mark.insecure
 def test_an_http_agent_shows_the_url_and_each_request(piko, service, terminal):
     node = piko.server("--proxy.public-url", "https://*.piko.example.com")
     agent = terminal("agent", "http", "my-app", service.addr, "--connect.url", node.upstream_url)
@@ -89,7 +90,7 @@ def test_an_http_agent_shows_the_url_and_each_request(piko, service, terminal):
 
 
 def test_without_a_public_url_the_agent_shows_only_what_it_knows(piko, service, terminal):
-    node = piko.server()
+    node = piko.server("--insecure")
     local = terminal("agent", "http", "near", service.addr, "--connect.url", node.upstream_url)
     local.shows(rf"http://near\.localhost:{node.proxy.rpartition(':')[2]} → {service.addr}")
     node = piko.server("--proxy.domains", "example.com")
@@ -109,11 +110,13 @@ def test_json_can_be_chosen_on_a_terminal_and_text_without_one(piko, service, te
     agent = terminal(*words, "--log.format", "json")
     eventually(lambda: '"msg":"connected to server"' in agent.text, what="JSON")
     ports = [word for name in ("upstream", "admin", "cluster.gossip") for word in (f"--{name}.bind-addr", f"127.0.0.1:{free_port()}")]
-    server = piko.run("server", "--log.format", "text", "--proxy.bind-addr", "203.0.113.1:1", *ports)
+    proxy = ["--proxy.bind-addr", "203.0.113.1:1", "--proxy.auth.hmac-secret-key", "7f" * 16]
+    server = piko.run("server", "--log.format", "text", *proxy, *ports)
     failure = r"server failed: proxy.bind_addr: cannot listen at 203.0.113.1:1: .*"
     assert re.fullmatch(rf"\d\d:\d\d:\d\d {failure}\n", server.log)
 
 
+@pytest.mark.insecure
 def test_tcp_connections_show_their_bytes_on_both_sides(piko, terminal):
     with Service(raw=True, handler=lambda conn: conn.send(conn.read_to_end() * 2) or conn.close()) as service:
         node = piko.server()
@@ -182,6 +185,7 @@ def test_agents_for_tcp_and_udp_of_one_name_show_their_own_ports_and_share_nothi
     assert "another agent" not in first.text + second.text
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("has_terminal", [True, False])
 @timed(2)
 def test_ctrl_c_ends_an_agent_within_two_seconds_and_says_what_it_cut(piko, held, terminal, has_terminal, limit):
@@ -224,7 +228,8 @@ def test_ctrl_c_ends_a_forward_within_two_seconds(piko, terminal, limit):
 def test_a_stopping_server_prints_one_line(service, terminal):
     ports = [f"127.0.0.1:{free_port()}" for _ in range(4)]
     names = ["proxy.bind-addr", "upstream.bind-addr", "admin.bind-addr", "cluster.gossip.bind-addr"]
-    server = terminal("server", *(word for name, port in zip(names, ports) for word in (f"--{name}", port)))
+    binds = [word for name, port in zip(names, ports) for word in (f"--{name}", port)]
+    server = terminal("server", "--proxy.domains", "example.com", *binds)
     server.shows(rf"server \w+ started: clients at {ports[0]}, agents at {ports[1]}, status at {ports[2]}")
     for kind in ("http", "tcp"):
         terminal("agent", kind, f"my-{kind}", service.addr, "--connect.url", f"http://{ports[1]}")

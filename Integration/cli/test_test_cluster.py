@@ -68,7 +68,7 @@ def test_three_nodes_serve_requests_and_exit_with_the_command(piko, start, servi
     assert len(children) == 3
     agent = piko.agent("http", cluster.upstream_url, "web", service.addr)
     # The balancer takes the nodes in turn; each must find the node with the tunnel.
-    eventually(lambda: all(fetch(cluster.proxy, "web", "/").status == 200 for _ in range(6)), 10, "all nodes reach it")
+    eventually(lambda: all(fetch(cluster.proxy, "web", "/", host="localhost").status == 200 for _ in range(6)), 10, "all nodes reach it")
     agent.stop()
     cluster.stop()
     assert all(map(gone, children))
@@ -106,13 +106,13 @@ def test_churn_replaces_nodes_without_a_failed_request(piko, start, service):
     cluster = start("--nodes", "2", "--churn.interval", "1s")
     piko.agent("http", cluster.upstream_url, "web", service.addr)
     # The balancer takes the nodes in turn, so after this both nodes know the endpoint.
-    eventually(lambda: all(fetch(cluster.proxy, "web", "/").status == 200 for _ in range(4)), 10)
+    eventually(lambda: all(fetch(cluster.proxy, "web", "/", host="localhost").status == 200 for _ in range(4)), 10)
     first = set(cluster.children)
     failures = []
 
     def replaced():
         try:
-            answer = fetch(cluster.proxy, "web", "/")
+            answer = fetch(cluster.proxy, "web", "/", host="localhost")
             if answer.status != 200:
                 failures.append(answer.status)
         except OSError as failure:

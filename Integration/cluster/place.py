@@ -104,7 +104,7 @@ class Namespaces:
         return f"10.77.0.{10 + number}:{self.PORTS[port]}"
 
     def flags(self, number):
-        parts = []
+        parts = ["--insecure"]  # most tests of faults use no tokens
         for port in ("proxy", "upstream", "admin"):
             parts += [f"--{port}.bind-addr", f"0.0.0.0:{self.PORTS[port]}"]
         for port in ("proxy", "admin"):

@@ -160,6 +160,7 @@ def test_the_error_names_a_gossip_port_that_is_in_use(piko, three):
             node.check()
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("host", ["127.0.0.1", pytest.param("::1", marks=pytest.mark.require("ipv6"))])
 def test_gossip_port_0_picks_the_same_port_for_tcp_and_udp(piko, host):
     spelt = f"[{host}]:0" if ":" in host else f"{host}:0"

@@ -46,6 +46,7 @@ class Server(Daemon):
 
     def configure(self, **changes):
         settings = {name: {"bind_addr": self.addresses[name]} for name in ("proxy", "upstream", "admin")}
+        settings["proxy"]["domains"] = ["example.com"]
         settings["cluster"] = {"gossip": {"bind_addr": self.addresses["gossip"]}}
         settings["ports"] = [{"addr": self.addresses["public"], "endpoint_id": "raw"}]
         for key, value in changes.items():

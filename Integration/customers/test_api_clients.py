@@ -123,12 +123,15 @@ def closed(schema: dict) -> dict:
     return schema
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("release", [None, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0])
-def test_the_specification_has_each_field_of_real_responses(piko, service, release):
+def test_the_specification_has_each_field_of_real_responses(piko, service, authority, release):
     """Clients that were generated from a release's specification may reject any other field."""
     api = json.loads(specification_of(release), object_hook=closed)
-    # Behind a proxy, a TCP endpoint without a rule is public, which is also a problem.
-    server, checked = Server(piko, "one", proxy={"trusted_proxies": ["10.0.0.1"]}), set()
+    # Behind a proxy, a TCP endpoint without a rule is public. A certificate that expires soon is a problem.
+    identity = authority.expiring(days=3)
+    proxy = {"trusted_proxies": ["10.0.0.1"], "tls": {"cert": identity.cert, "key": identity.key}}
+    server, checked = Server(piko, "one", proxy=proxy), set()
 
     def resolve(part: dict) -> dict:
         kind, name = part.get("$ref", "/").split("/")[-2:]

@@ -8,6 +8,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import socket
 import subprocess
 
@@ -20,6 +21,8 @@ from .process import PikoProcess
 from .usage import PATIENCE, eventually
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+TEST_DOMAINS = "com,example,test,invalid,a,b,d,x"
+CLOSES_PROXY_PORT = re.compile(r'domain|insecure(?![-_]skip)|secret[-_]file|access"?:|proxy\.auth|proxy"?:\s*\{?\s*"?auth')
 
 
 def binary(command=""):
@@ -174,6 +177,8 @@ class Piko:
             command[at] = min(int(command[at]), 4)
         if self.gossip_interval and kind is Node and command[0] == "server" and "--cluster.gossip.interval" not in command:
             command = [*command, "--cluster.gossip.interval", self.gossip_interval]
+        if kind is Node and "--proxy.bind-addr" in command:
+            command = [command[0], *self.trial_flags(command), *command[1:]]
         # No test has a certificate of a public CA, and OpenSSL 3.0 is slow to parse the system's bundle.
         options["env"] = {"SSL_CERT_FILE": "/dev/null", **(options.get("env") or {})}
         if kind is Node and "user" not in options and takes_changes(command):
@@ -230,6 +235,15 @@ class Piko:
         if wait:
             self.until(node, lambda: node.ready)
         return node
+
+    def trial_flags(self, command):
+        """A proxy port without authentication must be told the host names of the test clients."""
+        words = list(map(str, command))
+        files = [pathlib.Path(path) for flag, path in itertools.pairwise(words) if flag == "--config.path"]
+        settings = " ".join(words + [path.read_text(errors="replace") for path in files if path.is_file()])
+        domains = [] if "PIKO_INSECURE" in os.environ or CLOSES_PROXY_PORT.search(settings) else ["--proxy.domains", TEST_DOMAINS]
+        # Not the file of this machine's real server.
+        return domains + (["--config.path="] if any(map(os.path.exists, ("/etc/piko/server.yaml", "/var/lib/piko"))) else [])
 
     @property
     def server_tokens(self):

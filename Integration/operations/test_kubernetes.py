@@ -191,6 +191,7 @@ def test_an_agent_that_may_write_no_events_serves_all_the_same(piko: Piko, api: 
     serves(node, "web", b"web")
 
 
+@pytest.mark.insecure
 @pytest.mark.tokenless("the server has a rule of its own")
 def test_a_service_that_the_server_refuses_is_an_event_and_stops_no_update(
     piko: Piko, api: API, web: Service

@@ -671,6 +671,7 @@ def test_the_dashboard_groups_agents_by_tenant(piko, browser, tmp_path):
         eventually(lambda: rows() == ["b acme", "d acme", "a bcme", "c bcme"])
 
 
+@pytest.mark.insecure
 @pytest.mark.tokenless("the page would ask for one")
 def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, browser):
     node, _ = piko.servers(2)
@@ -701,8 +702,8 @@ def test_one_click_shows_which_agents_are_offline_old_slow_or_busiest(piko, brow
     eventually(lambda: names() == ["vip", "veteran"])
 
     page.find("nav a", "Problems").click()
-    page.find("td", "Gossip is unauthenticated: any host that reaches its port can join")
-    page.find("td", "Set cluster.gossip.keys.")
+    page.find("td", "is set, so piko does not refuse unsafe settings.")
+    page.find("td", "--config.check --insecure=false")
     for agent in agents.values():
         agent.close()
 

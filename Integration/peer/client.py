@@ -61,7 +61,7 @@ class Client:
         self.close()
 
 
-def fetch(addr, endpoint, target="/", method="GET", headers=(), body=None, timeout=10.0, source=None):
+def fetch(addr, endpoint, target="/", method="GET", headers=(), body=None, timeout=10.0, source=None, host=None):
     """Sends one request on a new connection and returns the response. `source`: the client's address."""
     with Client(addr, timeout, source) as client:
-        return client.request(endpoint, target, method, headers, body).response(method)
+        return client.request(endpoint, target, method, headers, body, host=host).response(method)

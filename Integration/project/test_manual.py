@@ -48,7 +48,7 @@ access: [{endpoints: ["*"], allow: ["*@example.com"]}]
 """
 # By the first line of a block: the command that reads the file, and what the file has before the block is pasted.
 FILES = {
-    "# server.yaml": ("server", ""),
+    "# server.yaml": ("server", "secret_file: /etc/piko/secret\n"),
     "# /etc/piko/server.yaml": ("server", ""),
     "# server.yaml, with SSO": ("server", SSO),
     "# agent.yaml": ("agent start", 'listeners: [{endpoint_id: my-app, addr: "3000"}]\n'),

@@ -62,7 +62,7 @@ def test_a_state_folder_opens_whole(piko, stored):
     kinds = {path.parts[0] for path in before}
     assert len(kinds) >= 11, kinds
     flags = ["--domain", "piko.example.com", "--acme.directory", "https://127.0.0.1:1/dir", "--state-dir", state]
-    node = piko.server(*flags, "--proxy.redirect-addr", f"127.0.0.1:{free_port()}", *GUARDS, env=env)
+    node = piko.server(*flags, "--insecure", "--proxy.redirect-addr", f"127.0.0.1:{free_port()}", *GUARDS, env=env)
 
     locked_out = json.loads(node.ask("/revoked", [operator()]).body)
     known = agents(node)
@@ -122,7 +122,7 @@ def test_a_login_and_the_files_of_installed_services_are_read(piko, stored):
     for file in (folder / "install").iterdir():
         file.write_text(re.sub(r"token_file: \S+", f"token_file: {folder}/device-token", file.read_text()))
         role = file.name.split("-")[0]
-        words = [role] if role == "server" else [role, "start"]
+        words = [role, "--insecure"] if role == "server" else [role, "start"]
         ended = piko.run(*words, "--config.path", file, "--config.check")
         assert ended.out == "the configuration is valid\n", (file.name, ended.log)
 

@@ -230,6 +230,7 @@ def test_a_client_cannot_forge_the_address_for_a_tcp_service(piko):
         assert len(lines) == 2 and all(line.startswith(b"PROXY TCP4 127.0.0.1 ") for line in lines)
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_tcp_service_receives_the_address_of_a_client_behind_a_load_balancer(piko, nodes):
     """The load balancer appends the address to what the client sent. Only that address is believed."""
@@ -248,6 +249,7 @@ def test_a_tcp_service_receives_the_address_of_a_client_behind_a_load_balancer(p
         assert lines[-1].startswith(b"PROXY TCP4 192.0.2.7 ")
 
 
+@pytest.mark.insecure
 def test_a_tcp_service_receives_the_clients_address_before_an_http_request(piko):
     """HTTP clients can reach it, too. Without the header, the service would take the agent for the client."""
     lines = []
@@ -265,6 +267,7 @@ def test_a_tcp_service_receives_the_clients_address_before_an_http_request(piko)
             assert lines[-1].startswith(b"PROXY TCP4 " + client + b" ")
 
 
+@pytest.mark.insecure
 def test_limits_and_the_access_log_use_the_address_of_a_client_behind_a_load_balancer(piko, service):
     flags = ("--proxy.limits.requests-per-second-per-ip", "1", "--proxy.limits.connections-per-ip", "1")
     node = piko.server("--proxy.trusted-proxies", "127.0.0.1", *flags)

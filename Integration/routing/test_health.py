@@ -65,6 +65,7 @@ def refusing() -> Iterator[str]:
         yield f"127.0.0.1:{taken.getsockname()[1]}"
 
 
+@pytest.mark.insecure
 def test_a_service_that_resets_several_clients_comes_last(piko: Piko) -> None:
     server = piko.server("--proxy.trusted-proxies", "127.0.0.1")
     with Patient("well") as well, Service(lambda conn: (conn.read_some(), conn.reset()), raw=True) as resetting:
@@ -153,6 +154,7 @@ def test_after_a_reload_the_old_address_serves_until_the_new_one_is_healthy(piko
         eventually(lambda: names(node) == {b"green"})
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(
     "flags, host",
     [([], "shop.example.com"), ([], "shop.example.org"), (["--host-header", "app.internal"], "app.internal")],

@@ -62,7 +62,7 @@ access:
 """
         )
         join = ["--cluster.join", self.near.gossip] if name == "far" else []
-        node = self.piko.server("--config.path", file, *join)
+        node = self.piko.server("--insecure", "--config.path", file, *join)
         node.ports = ports
         return node
 

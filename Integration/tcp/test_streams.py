@@ -214,6 +214,7 @@ def test_a_stream_reaches_only_its_endpoint_and_names_no_address(piko, database,
         assert database.count == 0 and service.requests.empty()
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_a_stream_has_the_address_that_the_ingress_named_for_its_connection(piko, database, nodes):
     first, last = piko.servers(nodes, (*QUICK_STOP, "--proxy.trusted-proxies", "127.0.0.1"))

@@ -125,6 +125,7 @@ def test_an_endpoint_gets_its_certificate_at_the_first_connection_and_keeps_it(s
     assert site.front.count("order-plz") == 2
 
 
+@pytest.mark.insecure
 def test_an_expired_certificate_is_shown_until_there_is_a_new_one_but_no_agent_forward_or_node_accepts_it(
     piko, tmp_path, authority, service
 ):
@@ -164,6 +165,7 @@ def test_an_expired_certificate_is_shown_until_there_is_a_new_one_but_no_agent_f
         dns.kill()
 
 
+@pytest.mark.insecure
 def test_an_agent_learns_also_later_that_its_name_gets_no_certificate(site, service):
     site.start()
     eventually(lambda: site.serial(DOMAIN), 40, "the domain")
@@ -180,6 +182,7 @@ def test_an_agent_learns_also_later_that_its_name_gets_no_certificate(site, serv
     eventually(lambda: site.serial(f"web.{DOMAIN}"), 20, "a certificate at once after a reload")
 
 
+@pytest.mark.insecure
 def test_an_authority_that_wants_an_external_account_and_a_contact_gets_them(piko, tmp_path, authority):
     key = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W"
     site = Site(piko, tmp_path, authority, external={"kid-1": key})
@@ -197,6 +200,7 @@ def test_a_contact_is_one_address(piko, email):
     assert ended.child.returncode != 0 and "acme.email: expected one address" in ended.log
 
 
+@pytest.mark.insecure
 def test_a_domain_that_no_authority_certifies_has_a_warning(piko, tmp_path):
     def log(*flags):
         ended = piko.run("server", "--config.check", "--state-dir", tmp_path, "--domain", *flags)
@@ -255,6 +259,7 @@ def test_a_certificate_is_renewed_when_the_authority_says_and_the_old_one_serves
     assert site.orders("issued") == 2 and site.orders("failed") == 0
 
 
+@pytest.mark.insecure
 def test_a_limit_of_the_authority_is_kept_and_logged_once(site):
     site.front.faults.append(("order-plz", 429, {"Retry-After": "3600"}))
     node = site.start()

@@ -3,7 +3,6 @@
 # packaging/test_packages.py runs the manual's six lines with real systemd.
 
 import contextlib
-import json
 import os
 import re
 import shutil
@@ -422,17 +421,10 @@ def test_the_previous_release_works_with_the_certificate_and_accepts_the_tokens(
             process.kill()
 
 
-def test_a_server_without_the_file_of_init_says_so(piko, home, tmp_path):
-    file = tmp_path / "home/piko/server.yaml"
+def test_the_check_names_the_file_that_it_has_read(piko, tmp_path):
+    file = tmp_path / "piko/server.yaml"
     succeeded(piko.run("server", "init", file.parent))
-    node = piko.server(env=home)
-    warning = node.wait_line(lambda line: line["msg"] == "configuration file not used")
-    assert warning["error"].endswith(f"piko server --config.path {file}")
-    assert fetch(node.proxy, "web").status == 502, "the file is not loaded"
-    eventually(lambda: f"--config.path {file}" in json.dumps(json.loads(node.ask("/status/problems").body)))
-    assert "not used" not in piko.run("server", "--config.check", "--config.path", file, env=home).log
-
-    for flags, line in (([], "read no file"), (["--config.path", file], f"read {file}")):
+    for flags, line in ((["--config.path", ""], "read no file"), (["--config.path", file], f"read {file}")):
         with contextlib.closing(ForegroundJob([binary(), "server", "--config.check", *flags])) as job:
             assert job.wait() == 0 and line in job.output.decode()
 

@@ -196,6 +196,7 @@ def test_a_server_without_the_key_gets_no_request(piko, service, taps, tmp_path,
     assert not taps[0].shows(PAYLOAD) and not taps[0].shows(b"x-piko-member")
 
 
+@pytest.mark.insecure
 def test_a_peer_needs_no_proxy_protocol_header_at_the_address_of_a_load_balancer(piko, service, taps):
     front, home = tapped(piko, taps, *keys(OLD), home_flags=("--proxy.proxy-protocol", "--proxy.trusted-proxies", "127.0.0.1"))
     service.fresh(echo)

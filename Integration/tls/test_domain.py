@@ -73,6 +73,7 @@ def test_agents_connect_at_the_bare_name_with_a_token_that_the_log_says_how_to_m
     assert proof.status == 404, "an agent could get a certificate for a name of this server"
 
 
+@pytest.mark.insecure
 def test_the_secret_stays_and_only_the_server_can_read_it(piko, server):
     [file] = server.state.glob("*.secret")
     secret = file.read_text()
@@ -82,6 +83,7 @@ def test_the_secret_stays_and_only_the_server_can_read_it(piko, server):
     assert first_token(again) and file.read_text() == secret
 
 
+@pytest.mark.insecure
 def test_a_damaged_secret_and_a_second_server_keep_a_server_from_starting(piko, server):
     flags = ["server", "--domain", DOMAIN, "--acme.disable", "--state-dir", server.state]
     second = piko.run(*flags)
@@ -93,11 +95,13 @@ def test_a_damaged_secret_and_a_second_server_keep_a_server_from_starting(piko, 
     assert (server.state / "agents.secret").read_bytes() == b""
 
 
+@pytest.mark.insecure
 def test_without_a_place_for_the_secret_the_server_does_not_start(piko):
     failed = piko.run("server", "--domain", DOMAIN, env={"STATE_DIRECTORY": ""})
     assert failed.child.returncode == 1 and "state_dir: expected a folder for the secret" in failed.log
 
 
+@pytest.mark.insecure
 def test_the_bare_name_belongs_to_piko(server, authority, piko, service):
     page = ask(server, authority, DOMAIN)
     assert page.status == 200 and b"This is a piko server" in page.body
@@ -109,6 +113,7 @@ def test_the_bare_name_belongs_to_piko(server, authority, piko, service):
     assert ask(server, authority, f"piko.{DOMAIN}").body == b"hello"
 
 
+@pytest.mark.insecure
 def test_no_service_with_a_certificate_of_its_own_takes_the_bare_name(server, authority, piko, service):
     page = ask(server, authority, DOMAIN)
     _, *arguments = first_token(server)
@@ -117,6 +122,7 @@ def test_no_service_with_a_certificate_of_its_own_takes_the_bare_name(server, au
     assert ask(server, authority, DOMAIN).body == page.body
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("method, status", [("GET", 301), ("POST", 308)])
 def test_clients_without_tls_are_redirected(server, method, status):
     host = f"my-app.{DOMAIN}"

@@ -3,6 +3,7 @@
 
 from email.utils import parsedate_to_datetime
 
+import pytest
 from harness.piko import Piko
 from peer import http1
 from peer.client import fetch
@@ -23,6 +24,7 @@ def test_small_devices_and_caddy(piko: Piko) -> None:
         assert not head.get("Alt-Svc")
 
 
+@pytest.mark.insecure
 def test_nginx_in_a_container_adds_its_own_port_to_redirects(piko: Piko) -> None:
     def answer(conn: Connection, head: http1.Head) -> None:
         port = conn.service.addr.rsplit(":", 1)[1]

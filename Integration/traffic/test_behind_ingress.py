@@ -15,36 +15,6 @@ from peer.websocket import Refused
 
 pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
 
-WARNING = "agents need no token"
-
-
-@pytest.mark.parametrize(
-    "flag",
-    [
-        f"--proxy.auth.hmac-secret-key={SECRET}",
-        "--proxy.public-url=https://*.piko.test",
-        "--proxy.trusted-proxies=10.0.0.0/8",
-    ],
-    ids=["token", "public_url", "trusted_proxies"],
-)
-def test_the_check_warns_of_an_open_upstream_port(piko, flag):
-    check = piko.run("server", flag, "--config.check")
-    assert check.child.returncode == 0 and WARNING in check.log and "upstream.auth" in check.log
-    assert WARNING not in piko.run("server", flag, "--upstream.auth.hmac-secret-key", SECRET, "--config.check").log
-
-
-def test_an_open_upstream_port_is_in_the_log_and_among_the_problems(piko):
-    piko.tokens = None
-    node = piko.server("--proxy.public-url", "https://*.piko.test")
-    node.wait_line(lambda line: line["msg"] == WARNING)
-
-    def problems():
-        return [
-            one for one in json.loads(node.ask("/status/problems").body)["problems"] if "upstream.auth" in one["advice"]
-        ]
-
-    assert [one["level"] for one in eventually(problems)] == ["soon"]
-
 
 @pytest.mark.plain("the example has no certificates")
 @pytest.mark.tokenless("the example has its own secret")
@@ -65,6 +35,7 @@ def test_the_example_for_an_ingress_is_private_and_adds_a_tenant(piko, service, 
     assert fetch(node.proxy, "acme-web").status == 401
 
 
+@pytest.mark.insecure
 def test_a_device_keeps_its_name_when_its_load_balancer_becomes_trusted(piko, tmp_path):
     """A device that gets a disk is recognized by its hardware and by the peer address of its last connection."""
     piko.tokens = None
@@ -114,6 +85,7 @@ def test_agents_and_clients_have_their_own_address_in_one_spelling(piko):
         assert line["peer"] == "2001:db8::7", line
 
 
+@pytest.mark.insecure
 def test_operators_have_their_own_address_in_the_audit_log(piko):
     piko.tokens = None
     node = piko.server("--proxy.trusted-proxies", "127.0.0.1", "--admin.auth.hmac-secret-key", SECRET)

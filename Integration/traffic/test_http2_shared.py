@@ -64,6 +64,7 @@ def provoke(client, make):
     raise AssertionError("no GOAWAY")
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(("flags", "announced"), [((), 1 << 20), (TRUSTED, 64 << 10)])
 def test_a_trusted_proxy_is_asked_for_shorter_heads_than_are_accepted(start, flags, announced):
     with HTTP2Client(start(*flags)) as client:
@@ -73,6 +74,7 @@ def test_a_trusted_proxy_is_asked_for_shorter_heads_than_are_accepted(start, fla
         assert client.until(HEADERS, 1)[:1] == b"\x88"  # status 200
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(("flags", "make"), [((), cancelled), (TRUSTED, cancelled), (TRUSTED, malformed)])
 def test_open_streams_finish_after_too_many_resets(start, service, flags, make):
     node = start(*flags)
@@ -98,6 +100,7 @@ def test_open_streams_get_only_the_grace_period(start):
         client.read_to_end()
 
 
+@pytest.mark.insecure
 def test_a_proxy_that_ignores_the_goaway_is_disconnected(start, service):
     with HTTP2Client(start(*TRUSTED)) as client:
         first = provoke(client, cancelled)

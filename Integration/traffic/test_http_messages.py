@@ -138,7 +138,7 @@ def test_100_continue_comes_from_the_service_before_the_body_is_sent(web):
             http1.head_bytes(
                 "POST / HTTP/1.1",
                 [
-                    ("Host", f"{web.endpoint}.x.y"),
+                    ("Host", f"{web.endpoint}.a.b"),
                     ("X-Piko-Endpoint", web.endpoint),
                     ("Content-Length", "4"),
                     ("Expect", "100-continue"),
@@ -160,7 +160,7 @@ def test_a_refused_expectation_is_answered_without_the_body(web):
             http1.head_bytes(
                 "POST / HTTP/1.1",
                 [
-                    ("Host", f"{web.endpoint}.x.y"),
+                    ("Host", f"{web.endpoint}.a.b"),
                     ("X-Piko-Endpoint", web.endpoint),
                     ("Content-Length", "4"),
                     ("Expect", "100-continue"),

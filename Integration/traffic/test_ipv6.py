@@ -57,6 +57,7 @@ def test_both_families_mixed(piko, service6):
     assert fetch(node.proxy, "web").body == b"hello"
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("spelling", [":{}", "[::]:{}"])
 def test_an_unspecified_bind_address_serves_both_families(piko, service, spelling):
     proxy, upstream = free_port(), free_port()

@@ -20,6 +20,7 @@ SIGNATURE = b"\r\n\r\n\x00\r\nQUIT\n"
 RULES = "access: [{endpoints: ['*'], allow: [everyone], networks: [192.0.2.0/24]}]\n"
 
 
+@pytest.mark.insecure
 @pytest.mark.plain("the balancer sends its header before TLS")
 def test_clients_behind_a_tcp_balancer_keep_their_address(piko: Piko, service: Service, tmp_path) -> None:
     config = tmp_path / "server.yaml"
@@ -45,6 +46,7 @@ def test_clients_behind_a_tcp_balancer_keep_their_address(piko: Piko, service: S
         assert wire.ends() == "reset"
 
 
+@pytest.mark.insecure
 @pytest.mark.tokenless("the client has none")
 def test_a_balancer_that_passes_tls_through(piko: Piko, service: Service, authority: Authority) -> None:
     identity = authority.identity()
@@ -61,6 +63,7 @@ def test_a_balancer_that_passes_tls_through(piko: Piko, service: Service, author
         assert service.request().head.get("X-Forwarded-For") == (b"192.0.2.7" if first else b"127.0.0.1")
 
 
+@pytest.mark.insecure
 def test_the_log_names_the_address_that_a_balancer_adds_behind_its_client(
     piko: Piko, service: Service, tmp_path: Path
 ) -> None:
@@ -82,6 +85,7 @@ def test_the_log_names_the_address_that_a_balancer_adds_behind_its_client(
     eventually(lambda: status() == 200, 10, "the new configuration")
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("url, proto", [("https://*.example.com", b"https"), ("http://*.example.com", b"http")])
 @pytest.mark.plain("the server must not see TLS")
 def test_a_balancer_that_says_nothing_of_tls(piko: Piko, service: Service, url: str, proto: bytes) -> None:
@@ -92,6 +96,7 @@ def test_a_balancer_that_says_nothing_of_tls(piko: Piko, service: Service, url: 
     assert service.request().head.get("X-Forwarded-Proto") == proto
 
 
+@pytest.mark.insecure
 @pytest.mark.plain("the balancer sends its header before TLS")
 def test_health_checks_leave_no_line_in_the_log(piko: Piko, tmp_path) -> None:
     port = free_port()
@@ -111,6 +116,7 @@ def test_health_checks_leave_no_line_in_the_log(piko: Piko, tmp_path) -> None:
     assert not [line for line in server.lines() if "refused" in line["msg"] or line["msg"] == "request"]
 
 
+@pytest.mark.insecure
 @pytest.mark.tokenless("the clients of a public port have none")
 def test_a_check_that_waits_for_the_service_reaches_it(piko: Piko, tmp_path) -> None:
     """As HAProxy's checks of mail servers and databases do."""
@@ -126,6 +132,7 @@ def test_a_check_that_waits_for_the_service_reaches_it(piko: Piko, tmp_path) -> 
             assert wire.read_until(b"\r\n") == b"220 ready\r\n"
 
 
+@pytest.mark.insecure
 @pytest.mark.plain("the balancer sends its header before TLS")
 @pytest.mark.tokenless("the clients of a public port have none")
 def test_limits_count_the_client_that_a_balancer_names(piko: Piko, tmp_path: Path) -> None:

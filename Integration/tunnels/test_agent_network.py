@@ -55,6 +55,7 @@ def test_a_connection_survives_a_network_outage(piko, place, seconds):
         eventually(lambda: node.listeners("db") == 1, 20, "one tunnel again")
 
 
+@pytest.mark.insecure
 @pytest.mark.plain("the certificate has another name than the server's")
 @timed(0.5)
 def test_an_ipv6_address_that_swallows_packets_delays_an_agent_by_less_than_half_a_second(piko, place, limit):

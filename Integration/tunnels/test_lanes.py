@@ -61,6 +61,7 @@ def refusal(node, secret, *headers):
     return refused.value.status
 
 
+@pytest.mark.insecure
 def test_a_lane_needs_the_secret_and_a_token_of_the_same_subject_and_tenant(piko, tmp_path):
     config = tmp_path / "server.yaml"
     tenants = ", ".join(f"{{id: {name}, auth: {{hmac_secret_key: '{SECRET}'}}}}" for name in ("red", "blue"))

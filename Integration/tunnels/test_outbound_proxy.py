@@ -200,6 +200,7 @@ def test_the_environment_exempts_and_configuration_wins(piko, tinyproxy, squid, 
     assert run.child.returncode == 1 and "proxy" not in failure(run), "it was looked up here"
 
 
+@pytest.mark.insecure
 def test_a_server_reads_key_sets_through_the_proxy_of_the_environment(piko, squid):
     piko.tokens = None
     with Issuer(key_set(a=rsa_key())) as issuer:
@@ -388,6 +389,7 @@ def test_an_answer_in_single_bytes_is_understood_and_what_follows_is_the_servers
         )
 
 
+@pytest.mark.insecure
 def test_a_benchmark_goes_the_same_way(piko, squid):
     piko.tokens = None  # the benchmark sends no token
     node = piko.server()

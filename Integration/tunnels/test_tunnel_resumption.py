@@ -340,6 +340,7 @@ def test_a_session_of_a_forward_opens_although_a_cut_has_lost_its_acceptance(pik
                 assert echoes(client)
 
 
+@pytest.mark.insecure
 def test_a_resumed_tunnel_has_the_new_address_of_its_agent(piko):  # noqa: F811
     node = piko.server("--proxy.trusted-proxies", "127.0.0.1")
     offer = [("User-Agent", "piko"), ("x-piko-session", "1"), ("x-piko-lost-timeout", "60000")]

@@ -219,6 +219,7 @@ def test_replies_come_from_the_address_that_the_client_used(piko: Piko, tmp_path
             assert client.recvfrom(100)[1][:2] == (target, port)
 
 
+@pytest.mark.insecure
 def test_datagrams_to_an_agent_come_from_the_address_that_it_used(piko: Piko, tmp_path: Path) -> None:
     port, upstream = free_port(), free_port()
     network = Network(upstream, host="127.0.0.2")

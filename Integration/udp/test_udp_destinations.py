@@ -19,6 +19,7 @@ pytestmark = [
 PUBLIC, OTHER_PUBLIC, PRIVATE, OTHER_PRIVATE = "198.51.100.1", "198.51.100.2", "10.2.0.1", "10.2.0.7"
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize(("server", "advertised", "path", "is_probed"), [
     (PUBLIC, PRIVATE, "direct", False),
     (PUBLIC, "127.0.0.1", "proxy", False),

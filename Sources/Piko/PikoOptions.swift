@@ -57,6 +57,9 @@ public struct PikoOptions: Sendable {
     /// in the environment variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
     public var outboundProxy: String?
 
+    /// Allows sending the token to another machine without TLS. `PIKO_INSECURE=1` does the same.
+    public var insecure = false
+
     /// The defaults.
     public init() {}
 }

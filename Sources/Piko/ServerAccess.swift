@@ -20,6 +20,7 @@ final class ServerAccess: Sendable {
     private let proxy: URLText?
     private let token: PikoToken?
     private let options: PikoOptions
+    private let isInsecure: Bool
     private let certificates: Mutex<[KeyPins?: Certificates]> = Mutex([:])
     /// The first token that could be read. Later ones do not change the server.
     private let firstToken: Mutex<String?> = Mutex(nil)
@@ -32,6 +33,8 @@ final class ServerAccess: Sendable {
         self.options = options
         self.logger = logger
         resumptionWarning = ResumptionWarning(logger: logger)
+        isInsecure = options.insecure || Environment["PIKO_INSECURE"].flatMap { Bool(setting: $0.trimmed) } == true
+        if isInsecure { logger.warning("insecure is set") }
     }
 
     deinit {
@@ -102,6 +105,14 @@ final class ServerAccess: Sendable {
         var link = ServerDialSettings(connect, tls: try tls(for: connect.url, pins: connect.tls.pin))
         link.tokenFileKey = "token"
         link.proxy = try outboundProxy(for: connect.url)
+        guard token != nil, !isInsecure else { return link }
+
+        do throws(ConfigurationError) {
+            try LocalMachine.current.checkTokenIsEncrypted(
+                to: link.url, via: link.proxy, key: url?.parameter ?? "token", wayOut: "PikoOptions.insecure")
+        } catch {
+            throw PikoError(.configuration, error.message)
+        }
         return link
     }
 

@@ -159,17 +159,11 @@ struct ConfigFileTests {
         #expect(mistake { ($0.proxy.auth.audience, $0.proxy.auth.jwks.endpoint) = ("a", "file:///k") } == nil)
     }
 
-    @Test("warnings: a short secret, and tenants that can serve every endpoint")
+    @Test("warnings: tenants that overlap")
     func warnings() {
         var configuration = ServerConfiguration()
-        configuration.proxy.auth.hmacSecretKey = String(repeating: "é", count: 16)
-        configuration.upstream.tenants = [tenant("a", String(repeating: "x", count: 31)), tenant("b", "y")]
-        configuration.upstream.tenants[1].auth.hmacSecretKey = String(repeating: "y", count: 32)
-        #expect(configuration.warnings.map(\.kind) == [.shortSecret, .overlappingTenants])
-        #expect(configuration.warnings[0].error.hasPrefix("upstream.tenants[0].auth.hmac_secret_key: "))
-        for index in 0...1 { configuration.upstream.tenants[index].endpoints = [] }
-        #expect(configuration.warnings.map(\.kind) == [.shortSecret, .openTenant], "one warning for all tenants")
-        #expect(configuration.warnings[1].error.contains("agents of a, b can serve every endpoint"))
+        configuration.upstream.tenants = [tenant("a", "x"), tenant("b", "y")]
+        #expect(configuration.warnings.map(\.kind) == [.overlappingTenants])
     }
 
     @Test("tokens: each tenant needs a unique ID and a key")

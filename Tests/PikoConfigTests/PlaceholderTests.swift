@@ -48,21 +48,6 @@ struct PlaceholderTests {
         ])
     func passwords(text: String) { #expect(error(text) == nil) }
 
-    @Test("secrets: a word of examples gets a warning, however long it is")
-    func wellKnown() {
-        var server = ServerConfiguration()
-        server.upstream.auth.hmacSecretKey = String(repeating: "3c", count: 32)
-        for word in [
-            "changeme", "Change-Me", "please_change_me_to_a_long_random_text", "your-256-bit-secret", "secret",
-        ] {
-            server.proxy.auth.hmacSecretKey = word
-            #expect(server.warnings.map(\.kind) == [.knownSecret], "\(word)")
-            #expect(server.warnings[0].error.hasPrefix("proxy.auth.hmac_secret_key: tokens can be forged"))
-        }
-        server.proxy.auth.hmacSecretKey = String(repeating: "7f", count: 32)
-        #expect(server.warnings.isEmpty)
-    }
-
     @Test("secrets: errors and logs show nothing that came from a file")
     func hidden() {
         var hidden = SecretMasker()

@@ -92,7 +92,7 @@ static int request(int port, const char *endpoint, bool is_upload, long count, i
         perror("load: connect");
         exit(1);
     }
-    dprintf(fd, "%s /%ld HTTP/1.1\r\nHost: %s.example.com\r\nContent-Length: %d\r\n\r\n", is_upload ? "PUT" : "GET",
+    dprintf(fd, "%s /%ld HTTP/1.1\r\nHost: %s.localhost\r\nContent-Length: %d\r\n\r\n", is_upload ? "PUT" : "GET",
         count, endpoint, is_upload ? ENDLESS : 0);
     return fd;
 }

@@ -35,7 +35,6 @@ final class AgentListener: UpstreamTunnelsHandler {
     private var publicHosts: [String]?
     /// Whether `piko agent enable` keeps the listener open, with no end, although the configuration disables it.
     private var isOverridden = false
-    private var exposure: PublicExposureClassifier.ExposureReason?
     private var hasToldOfSharing = false
     private var hasToldOfCertificate = false
     private var nextLimitWarning: Deadline = .distantPast
@@ -386,7 +385,6 @@ final class AgentListener: UpstreamTunnelsHandler {
         if let url { httpService?.learn(url) }
         publicHosts = node.hosts + [url.flatMap { ConfiguredURL($0)?.authority }].compactMap(\.self)
         health?.publicHosts = publicHosts
-        report(node.exposure)
         if let reason = node.missingCertificate { tellOfCertificate(reason) }
         if let other = node.otherAgent { tellOfSharing(with: other == "?" ? nil : other) }
         if !node.unknownGroups.isEmpty {
@@ -414,14 +412,6 @@ final class AgentListener: UpstreamTunnelsHandler {
                 $0.add("endpoint_id", configuration.endpointID)
                 $0.add("proxy_protocol", version.rawValue)
             }
-        }
-    }
-
-    private func report(_ exposure: PublicExposureClassifier.ExposureReason?) {
-        guard exchange(&self.exposure, with: exposure) != exposure, let exposure else { return }
-        log.write(exposure == .intended ? .info : .warn, .endpointPublic) {
-            $0.add("endpoint_id", configuration.endpointID)
-            if exposure == .unprotected { $0.add("hint", "to require tokens, set secret_file on the server") }
         }
     }
 

@@ -146,7 +146,6 @@ final class ForwardLoop: EndingLoop {
         let dial = settings(.tcp, port.target)
         do throws(DialFailure) {
             probe = try sharedConnections.open(to: port.endpointID, settings: dial, on: loop) { [unowned self] in
-                if probe?.node.exposure != nil { dial.onPublicEndpoint?(port.endpointID) }
                 probe = nil
                 // The node may have ignored the offer, so only an ordinary check shows why.
                 if let status = $0?.status, status != 401 { return probeNext() }
@@ -167,7 +166,6 @@ final class ForwardLoop: EndingLoop {
         do throws(DialFailure) {
             let dial = settings(port.protocol, port.target)
             probe = try dial.ask(about: port.endpointID, on: loop) { [unowned self] in
-                if probe?.node.exposure != nil { dial.onPublicEndpoint?(port.endpointID) }
                 probe = nil
                 answered($0, about: port.endpointID, isRepeated)
             }
@@ -324,9 +322,6 @@ final class ForwardLoop: EndingLoop {
         settings.timeout = TimeAmount(connect.timeout)
         settings.service = service
         settings.target = target
-        if !connect.token.isEmpty || !connect.tokenFile.isEmpty || !connect.loginFile.isEmpty {
-            settings.onPublicEndpoint = { [shared] in shared.warnTokenNotChecked(at: $0) }
-        }
         // A command would show the warning on every run.
         settings.onUnresumable = { [log, isAttached = configuration.isAttached] in
             log.reportNoResumption(of: $0, missingHeader: "x-piko-listener", level: isAttached ? .info : .warn)

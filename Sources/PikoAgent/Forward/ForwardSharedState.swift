@@ -20,7 +20,6 @@ final class ForwardSharedState: Sendable {
     private let hasRunCommand = Atomic(false)
     private let uploadLosses = Mutex<[String: UploadLosses]>([:])
     private let reached = Mutex<Set<String>>([])
-    private let reportedPublic = Mutex<Set<String>>([])
     private let exitStatus = Mutex<Int32?>(nil)
 
     init(log: Log, names: SettingNameFormatter) {
@@ -33,16 +32,6 @@ final class ForwardSharedState: Sendable {
         reached.withLock { _ = $0.insert(endpoint) }
         status.recordDisconnected([])
         status.clearFailure(of: endpoint)
-    }
-
-    /// Warns, once for each endpoint, that the server did not check the token. The user may wrongly believe that the
-    /// endpoint is protected.
-    func warnTokenNotChecked(at endpoint: String) {
-        guard reportedPublic.withLock({ $0.insert(endpoint).inserted }) else { return }
-        log.named("forward").write(.warn, .endpointPublic) {
-            $0.add("endpoint_id", endpoint)
-            $0.add("hint", "the server did not check your token or login")
-        }
     }
 
     func wasReached(_ endpoint: String) -> Bool { reached.withLock { $0.contains(endpoint) } }

@@ -3,6 +3,7 @@
 
 import PikoConfig
 import PikoCore
+import PikoEngine
 import PikoRuntime
 import PikoTokens
 
@@ -17,8 +18,10 @@ extension StatusConfiguration {
     ///     a signed token may only be sent to the address in the local server's configuration.
     mutating func resolveTokenAndServerAddress(scope: AdminScope?, flags: [String: [String]]) throws {
         try check()
+        if flags["insecure"] == nil { try FlagReader(Self.keys).applyInsecureVariable(to: &self) }
         try readTokenFromPipeOrEnvironment()
         let needsToken = token.isEmpty && tokenFile.isEmpty
+        var isOwnServer = false
 
         if flags["server.url"] == nil, needsToken || !file.path.isEmpty, let local = LocalServerLocator.find(file) {
             do {
@@ -26,12 +29,17 @@ extension StatusConfiguration {
                 let hasSecret = !server.secretFile.isEmpty
                 if hasSecret || !file.path.isEmpty { useAdminPort(of: server.admin) }
                 if hasSecret, needsToken { signAdminToken(scope: scope, for: server.admin) }
+                // This machine's server listens there, even if its address is a name.
+                isOwnServer = file.path.isEmpty
             } catch let error as ConfigurationError where file.path.isEmpty {
                 // This is not fatal yet: the admin port may need no token, or accept the user's login.
                 signingFailure = "cannot sign a token: \(error.message)"
             }
         }
         applySavedLoginIfNoToken()
+
+        guard !insecure, !isOwnServer, !token.isEmpty || !tokenFile.isEmpty else { return }
+        try LocalMachine.current.checkTokenIsEncrypted(to: url, via: nil, key: "server.url")
     }
 
     /// Reads the token now, because a pipe can be read only once and a command may send several requests.

@@ -7,6 +7,7 @@ import PikoClient
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoLogin
 import PikoRuntime
 
@@ -78,7 +79,7 @@ struct AgentLine {
     /// Picks a name for a service, which the agent's login or token permits.
     private static func name(_ kind: String, _ address: String, _ configuration: AgentConfiguration) throws -> String {
         var configuration = configuration
-        try? configuration.takeProxy(from: .process)
+        try configuration.connect.resolveRoute()
         let connect = configuration.connect
         let isSSO: Bool = !connect.loginFile.isEmpty && !UnverifiedToken(of: connect).isJWT
         let login = isSSO ? SavedLogin.select(from: SavedLogin.ofSSO, for: connect.url) : nil
@@ -135,13 +136,16 @@ struct AgentLine {
     static func run(findsServices: Bool = false, _ load: @escaping () throws -> Loaded<Self>) throws -> Never {
         var path = ""
         let configuration = try StayingCommand.configuration(
-            AgentConfiguration.keys, defaults: AgentConfiguration(), logging: \.log,
+            AgentConfiguration.keys, defaults: AgentConfiguration(), logging: \.log, insecure: \.connect.insecure,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
             checkStart: { agent, _ in try Features.runAgentStartupChecks(agent, findsServices: findsServices) },
             checkAgain: { (new, current) throws(ConfigurationError) in
                 try new.checkReloadKeepsRestrictions(from: current)
                 try NamedFiles.checkTokens(new, insteadOf: current)
                 try new.connect.checkReloadKeepsServer(of: current.connect)
+                // A new token applies at once, but a new URL only after a restart.
+                try ReloadPlan(from: current, to: new, keys: AgentConfiguration.keys).configuration.connect
+                    .checkSafety(on: .current)
             }
         ) {
             var loaded = try load()
@@ -149,7 +153,7 @@ struct AgentLine {
             path = loaded.file.path
             var configuration = loaded.configuration.configuration
             try configuration.check()
-            try configuration.takeProxy(from: .process)
+            try configuration.connect.resolveRoute()
             return loaded.with(configuration)
         }
         let secrets = configuration.current.inspect.enabled ? XDGUserFolder.inspectors : nil
@@ -218,7 +222,7 @@ struct AgentKubernetes: KeyedCommand {
                 listeners of a configuration file are served as well.
                 """,
             examples: [
-                .init("in a pod", "agent kubernetes --connect.url http://piko-internal:8001")
+                .init("in a pod", "agent kubernetes --connect.url https://piko.example.com")
             ],
             usual: [
                 "connect.url", "connect.token_file", "connect.tls.root_cas", "connect.proxy_url", "connect.share",

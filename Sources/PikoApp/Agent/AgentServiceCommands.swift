@@ -76,7 +76,7 @@ private enum HTTPCommandDescription: ProtocolSubcommandDescription {
         [
             .init("port 3000 of this machine, through a server on this machine", "agent http my-app 3000"),
             .init(
-                "the same through a remote server", "agent http my-app 3000 --connect.url http://YOUR-SERVER:8001"),
+                "the same through a remote server", "agent http my-app 3000 --connect.url https://piko.example.com"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.httpFlags }
@@ -94,7 +94,7 @@ private enum TCPCommandDescription: ProtocolSubcommandDescription {
     static var examples: [CommandHelp.Example] {
         [
             .init("a database on this machine", "agent tcp my-db 5432"),
-            .init("for its clients, on their machine", "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
+            .init("for its clients, on their machine", "forward 5432 my-db --connect.url https://piko.example.com"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.tcpFlags }
@@ -114,7 +114,7 @@ private enum UDPCommandDescription: ProtocolSubcommandDescription {
             .init("a game server on this machine", "agent udp my-game 19132"),
             .init(
                 "for its clients, on their machine",
-                "forward udp 19132 my-game --connect.url http://YOUR-SERVER:8000"),
+                "forward udp 19132 my-game --connect.url https://piko.example.com"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.udpFlags }
@@ -152,7 +152,7 @@ private enum TLSCommandDescription: ProtocolSubcommandDescription {
     static var examples: [CommandHelp.Example] {
         [
             .init("a service that terminates TLS", "agent tls vault 8443"),
-            .init("the same through a remote server", "agent tls vault 8443 --connect.url http://YOUR-SERVER:8001"),
+            .init("the same through a remote server", "agent tls vault 8443 --connect.url https://piko.example.com"),
         ]
     }
     static var flags: [ConfigurationKey<ListenerConfiguration>] { ListenerConfiguration.tlsFlags }

@@ -44,9 +44,11 @@ struct Loaded<Configuration> {
     ///   - flags: the command's flags; those for the configuration file are added.
     ///   - fileKeys: the keys that the configuration file may contain.
     ///   - help: printed before the list of flags.
+    ///   - defaultFile: finds the file to read without `--config.path`. An empty path then selects no file.
     static func read(
         _ arguments: [String], into defaults: Configuration, flags: [ConfigurationKey<Configuration>],
-        fileKeys: [ConfigurationKey<Configuration>], help: CommandHelp, isInstall: Bool = false
+        fileKeys: [ConfigurationKey<Configuration>], help: CommandHelp, isInstall: Bool = false,
+        defaultFile: (() throws -> String?)? = nil
     ) throws -> Loaded {
         var loaded = Loaded(defaults)
         let fileFlags = FileOptions.keys.under("config", \Loaded.file)
@@ -56,6 +58,10 @@ struct Loaded<Configuration> {
         loaded.dropsSavedPin = isInstall && given.removeEmptyPin()
         if given.wantsHelp { throw help.page(all, defaults: loaded, isComplete: given.wantsAllFlags) }
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
+        if let defaultFile {
+            let path: String? = try given.values["config.path"]?.last ?? defaultFile()
+            given.values["config.path"] = path.flatMap { $0.isEmpty ? nil : [$0] }
+        }
         try FlagReader(fileFlags).apply(given, to: &loaded)
         try reader.applyInsecureVariable(to: &loaded)
         let paths = Array(given.values.keys)
@@ -66,6 +72,8 @@ struct Loaded<Configuration> {
         loaded.countBeforeDashes = given.countBeforeDashes
         loaded.usage = String(help.usage.prefix { $0 != "\n" })
         loaded.settings = reader.settings(given).filter { !$0.path.hasPrefix("config.") }
+        // A service does not inherit the variable.
+        if isInstall, !paths.contains("insecure") { loaded.settings += reader.insecureSetting(of: loaded) }
         return loaded
     }
 

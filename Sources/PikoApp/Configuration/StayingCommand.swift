@@ -18,7 +18,7 @@ enum StayingCommand {
     ///   - load: reads and checks the flags and the configuration file.
     static func configuration<Configuration>(
         _ keys: [ConfigurationKey<Configuration>], defaults: Configuration,
-        logging: KeyPath<Configuration, LogConfiguration>,
+        logging: KeyPath<Configuration, LogConfiguration>, insecure: KeyPath<Configuration, Bool>,
         check: (Configuration, Log) throws(ConfigurationError) -> Void = { _, _ in },
         checkInstead: (Configuration) throws -> Void = { _ in },
         checkStart: (Configuration, Log) throws -> Void = { _, _ in },
@@ -34,6 +34,9 @@ enum StayingCommand {
         if loaded.file.checkStart { try checkStart(loaded.configuration, log) }
         try loaded.endIfOnlyChecked(log)
         loaded.warn(log)
+        if loaded.configuration[keyPath: insecure] {
+            log.warn("insecure is set") { $0.add("hint", "to see what needs it, run --config.check --insecure=false") }
+        }
         return LiveConfiguration(
             loaded.configuration, defaults: defaults, keys: keys, logging: logging, log: log, names: loaded.names,
             file: ConfigurationFileWatcher(isWatched: loaded.file.watch) {

@@ -38,7 +38,7 @@ struct Forward: Command {
 
     static func run(_ load: @escaping () throws -> Loaded<ForwardConfiguration>) throws -> Never {
         let configuration = try StayingCommand.configuration(
-            ForwardConfiguration.keys, defaults: ForwardConfiguration(), logging: \.log,
+            ForwardConfiguration.keys, defaults: ForwardConfiguration(), logging: \.log, insecure: \.connect.insecure,
             check: { (configuration, log) throws(ConfigurationError) in try NamedFiles.check(configuration, log: log) },
             checkInstead: ForwardProcess.checkPorts,
             checkStart: { configuration, _ in try ForwardProcess.checkProxyPort(configuration) },
@@ -79,7 +79,7 @@ struct ForwardTCP: KeyedCommand {
                 .init("run psql through a temporary port", "forward my-db -- psql orders"),
                 .init(
                     "forward port 5432 to the database, through a remote server",
-                    "forward 5432 my-db --connect.url http://YOUR-SERVER:8000"),
+                    "forward 5432 my-db --connect.url https://piko.example.com"),
             ],
             usual: ["to"] + Forward.usualFlags.filter { $0 != "connect.resume" })
         try Forward.run { try Self.load(arguments, help) }
@@ -102,7 +102,7 @@ struct ForwardTCP: KeyedCommand {
         let to = loaded.configuration.target
         for index in loaded.configuration.ports.indices { loaded.configuration.ports[index].target = to }
         try loaded.configuration.check()
-        try loaded.configuration.takeProxy(from: .process)
+        try loaded.configuration.connect.resolveRoute()
         return loaded
     }
 
@@ -156,7 +156,7 @@ struct ForwardStart: KeyedCommand {
         }
         try loaded.configuration.check()
         try loaded.prepareProxy()
-        try loaded.configuration.takeProxy(from: .process)
+        try loaded.configuration.connect.resolveRoute()
         return loaded
     }
 }

@@ -40,7 +40,7 @@ struct ForwardListCommand: KeyedCommand {
         _ = try loaded.arguments()
         try loaded.completeConnection(for: \.forward.connect, keys: ForwardListConfiguration.fileKeys)
         try loaded.configuration.forward.check()
-        try loaded.configuration.forward.takeProxy(from: .process)
+        try loaded.configuration.forward.connect.resolveRoute()
         try loaded.endIfOnlyChecked()
 
         let (node, endpoints, title) = try Self.fetch(loaded.configuration.forward.connect, names: loaded.names)

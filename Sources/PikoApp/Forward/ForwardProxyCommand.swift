@@ -38,7 +38,7 @@ struct ForwardProxyCommand: KeyedCommand {
             }
 
             try loaded.configuration.check()
-            try loaded.configuration.takeProxy(from: .process)
+            try loaded.configuration.connect.resolveRoute()
             try loaded.prepareProxy()
             return loaded
         }

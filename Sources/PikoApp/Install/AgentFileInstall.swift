@@ -28,7 +28,7 @@ extension AgentInstall {
     func run(_ arguments: [String]) throws {
         var loaded = try Self.loadAndValidateConfigurationFile(arguments.isEmpty ? ["--help"] : arguments)
         var agent = loaded.configuration.configuration
-        try agent.takeProxy(from: .process)
+        try agent.connect.resolveRoute()
         let source = try AgentConfigurationRewriter(path: loaded.file.path)
         let sourceSwitch = SwitchFile(beside: loaded.file.path)
 
@@ -77,6 +77,7 @@ extension AgentInstall {
 
         try loaded.checkPortPairs()
         try agent.check()
+        try agent.connect.checkSafety(on: .current)
         try NamedFiles.check(agent, log: .quiet)
         try loaded.endIfOnlyChecked()
         try loaded.endIfMistaken()

@@ -36,6 +36,7 @@ struct AgentInstall: KeyedCommand {
             return try AgentLine.namePrefix(for: agent) + EndpointName.random()
         }
         try loaded.configuration.configuration.check()
+        try loaded.configuration.configuration.connect.checkSafety(on: .current)
         try NamedFiles.check(loaded.configuration.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
         _ = try loaded.installable(alternative: "run 'piko agent install --config.path FILE'")
@@ -52,7 +53,7 @@ struct AgentInstall: KeyedCommand {
         }
         try service.completeTrust(of: &loaded, at: \.configuration.connect)
         var agent = loaded.configuration.configuration
-        try agent.takeProxy(from: .process)
+        try agent.connect.resolveRoute()
         let inherited = service.inheritedSettings(beside: loaded.settings, of: agent, origin: .flags)
         let settings: [FlagSetting] = loaded.settings + inherited
         try service.install(serving: listener.endpointID) { copy in
@@ -151,7 +152,7 @@ struct ServerInstall: KeyedCommand {
                 are saved in /etc/piko/server.yaml. Needs root.
                 """,
             usual: ServerRun.usualFlags)
-        let loaded = try ServerRun.load(arguments, ServerConfiguration.keys, help)
+        let loaded = try ServerRun.load(arguments, ServerConfiguration.keys, help, for: .installation)
         _ = try NamedFiles.read(loaded.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
         let settings = try loaded.installable()

@@ -28,7 +28,7 @@ struct ServerInitCommand: KeyedCommand {
             ],
             usual: ["address", "domain", "cluster.join"])
 
-        var loaded = try ServerRun.read(arguments, ServerConfiguration.keys, help)
+        var loaded = try ServerRun.read(arguments, ServerConfiguration.keys, help, for: .initialization)
         if loaded.rest.count > 1 { throw CommandExit.unexpected(loaded.rest[1]) }
         if let word = loaded.rest.first, NumericAddress(word) != nil, loaded.configuration.address == nil {
             Console.writeError("piko: warning: FOLDER is an IP address; did you mean --address \(word)?\n")
@@ -41,11 +41,10 @@ struct ServerInitCommand: KeyedCommand {
 
         let setup = ServerInitWriter(folder: folder, defaultFolder: usual, loaded: loaded)
         let secret = GossipSecret(bytes: RandomText.bytes(GossipSecret.size)).text
+        // Default addresses depend on TLS, so read the flags again with it.
+        let tlsFlags = setup.tlsSettings.flatMap { [SettingNameFormatter.flagName($0.path), $0.texts[0]] }
+        loaded = try ServerRun.read(tlsFlags + arguments, ServerConfiguration.keys, help, for: .initialization)
         loaded.configuration.secretFile = setup.secretFile
-        for setting in setup.tlsSettings {
-            try FlagReader(ServerConfiguration.keys)
-                .apply(setting.texts[0], ofVariable: setting.path, at: setting.path, to: &loaded.configuration)
-        }
         try ServerRun.complete(&loaded) {
             try InstalledService.exists($0) ? SecretFile.read($0) : SecretFileContents(secret)
         }
@@ -198,7 +197,7 @@ private struct ServerInitWriter {
         let expiry: String = server.address == nil ? "" : " --expiry 1y"
         return lines + [
             "Start the server:",
-            isService ? "  sudo systemctl enable --now piko-server" : "  \(piko) server\(flag)",
+            isService ? "  sudo systemctl enable --now piko-server" : "  \(piko) server\(source)",
             "Create tokens for an agent and for a client:",
             "  \(piko) token agent my-db --name my-db\(expiry)\(source) > my-db.token",
             "  \(piko) token client my-db --name ann\(source) > ann.token",
@@ -209,17 +208,19 @@ private struct ServerInitWriter {
 
     private static func ports(of server: ServerConfiguration) -> [String] {
         let isSpare: Bool = server.takesAgentsAtProxyPort
+        let isLocal: Bool = HostClassifier.isLoopback(server.upstream.bindAddr.host)
         let uses: [String: String] = [
             server.proxyPortKey: isSpare ? "clients and agents" : "clients",
             "upstream.bind_addr": "agents, \(server.upstream.tls.isEnabled ? "with" : "without") TLS"
-                + (isSpare ? "; not needed, so block it in firewalls" : ""),
+                + (isSpare && !isLocal ? "; not needed, so block it in firewalls" : ""),
             "admin.bind_addr": "operators", "cluster.gossip.bind_addr": "gossip",
             "proxy.redirect_addr": "redirects to HTTPS, and ACME",
         ]
         let tcpAndGossip: [String] = server.listeningAddresses.map {
             "- \($0.isUDP ? "UDP" : "TCP") \($0.address) for \(uses[$0.key] ?? $0.key)"
         }
-        return ["The server opens these ports:"] + tcpAndGossip + ["- UDP \(server.upstream.bindAddr) for UDP services"]
+        let datagrams: String = "- UDP \(server.upstream.datagramAddr) for UDP services"
+        return ["The server opens these ports:"] + tcpAndGossip + [datagrams]
     }
 
     private static func steps(toReach server: PinnedServer, certificate: String) -> [String] {

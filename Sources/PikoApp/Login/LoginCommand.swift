@@ -34,7 +34,7 @@ struct LoginCommand: KeyedCommand {
     /// The flags that configure the connection to the server.
     static var keys: [ConfigurationKey<ForwardConfiguration>] {
         ForwardConfiguration.keys.filter {
-            ["connect.headers", "connect.proxy_url"].contains($0.path) || $0.path.hasPrefix("connect.tls.")
+            ["connect.headers", "connect.proxy_url", "insecure"].contains($0.path) || $0.path.hasPrefix("connect.tls.")
         }
     }
 
@@ -60,7 +60,7 @@ struct LoginCommand: KeyedCommand {
         let choice: ServerChoice = Self.sources(for: configuration.connect, at: url, dropsPin: dropsPin).choose()
         configuration.connect.apply(choice)
         try configuration.check()
-        try configuration.takeProxy(from: .process)
+        try configuration.connect.resolveRoute(isLogin: true)
         let path: String = try Self.prepareFile()
 
         do {
@@ -136,6 +136,7 @@ struct LoginCommand: KeyedCommand {
         let dropsPin: Bool = given.removeEmptyPin()
         if given.wantsHelp { throw help.page(keys, defaults: configuration) }
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
+        try reader.applyInsecureVariable(to: &configuration)
         try reader.apply(given, to: &configuration)
         return (given.rest, dropsPin)
     }
@@ -200,11 +201,12 @@ struct LogoutCommand: KeyedCommand {
             if login != all[0] { configuration.connect.headers = ConnectHeaders() }
             if configuration.connect.tls.trust == ServerTrust() { configuration.connect.tls.trust = login.trust }
             try configuration.check()
-            try configuration.takeProxy(from: .process)
             do {
+                try configuration.connect.resolveRoute(isLogin: true)
                 try CommandLineLogin.logOut(login, connect: configuration.connect)
             } catch {
-                failures.append("\(login.url) did not revoke it and accepts copies until it expires: \(error.reason)")
+                let reason: String = (error as? HTTPClientError)?.reason ?? "\(error)"
+                failures.append("\(login.url) did not revoke it and accepts copies until it expires: \(reason)")
             }
         }
 

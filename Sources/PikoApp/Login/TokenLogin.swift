@@ -56,7 +56,7 @@ enum TokenLogin {
         var forward: ForwardConfiguration = configuration
         forward.connect.apply(choice)
         try forward.check()
-        try forward.takeProxy(from: .process)
+        try forward.connect.resolveRoute(isLogin: true)
         let path: String = try LoginCommand.prepareFile()
 
         let connect: ForwardConnectConfiguration = forward.connect

@@ -15,7 +15,7 @@ struct LocalServerLocator {
     static let systemFolder = "/etc/piko"
     /// The value of $STATE_DIRECTORY for the installed service.
     static let systemStateFolder = "/var/lib/piko"
-    private static let systemFile = "\(systemFolder)/server.yaml"
+    static let systemFile = "\(systemFolder)/server.yaml"
 
     /// The flags of `piko server`.
     private let flags: [String]
@@ -40,7 +40,8 @@ struct LocalServerLocator {
         defer { if directory != nil, let own { FileSystem.changeDirectory(to: own) } }
 
         do {
-            var loaded = try ServerRun.read(flags, ServerConfiguration.keys, CommandHelp(usage: "server", about: ""))
+            let help = CommandHelp(usage: "server", about: "")
+            var loaded = try ServerRun.read(flags, ServerConfiguration.keys, help, for: .start)
             try loaded.endIfMistaken()
             if loaded.file.path == Self.systemFile, loaded.configuration.stateFolder == nil {
                 loaded.configuration.stateDir = Self.systemStateFolder
@@ -55,18 +56,26 @@ struct LocalServerLocator {
     }
 
     /// The file of `piko server init`; nil if nothing shows that there is one.
-    static var initializedFile: String? {
+    static func initializedFile() throws -> String? {
+        guard let path = defaultFile else { return nil }
+        if FileSystem.isReadable(path) { return path }
+
         // Only root sees the files in the system folder, which the packages create. The state folder is visible.
-        defaultFile.flatMap { FileSystem.exists($0) || FileSystem.exists(systemStateFolder) ? $0 : nil }
+        guard isPresent(path) || FileSystem.exists(systemStateFolder) else { return nil }
+        throw ConfigurationError(
+            "config.path: expected a readable file, got \"\(ShownText.value(path))\"; run the server as its owner, "
+                + "or start a trial with --config.path \"\"")
     }
+
+    private static func isPresent(_ path: String) -> Bool { FileSystem.status(of: path, followsLinks: false) != nil }
 
     private static var defaultFile: String? {
         let candidates = [systemFile] + (XDGUserFolder.configuration.path.map { ["\($0)/server.yaml"] } ?? [])
         if let readable = candidates.first(where: { FileSystem.isReadable($0) }) { return readable }
 
-        // Returns an unreadable system file anyway, so that the error message recommends sudo.
+        // Returns an unreadable file anyway, so that the error message recommends sudo.
         let isHidden = FileSystem.exists(systemFolder) && !FileSystem.isReadable(systemFolder)
-        return isHidden || FileSystem.exists(systemFile) ? systemFile : nil
+        return candidates.first(where: isPresent) ?? (isHidden ? systemFile : nil)
     }
 
     /// The server that runs in this container: as process 1, below an init process, or beside a pod's pause process.

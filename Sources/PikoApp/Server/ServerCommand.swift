@@ -4,6 +4,7 @@
 import PikoConfig
 import PikoControl
 import PikoCore
+import PikoEngine
 import PikoLogin
 import PikoRuntime
 import PikoTokens
@@ -38,7 +39,7 @@ struct ServerRun: KeyedCommand {
                   gossip    8003  for the other nodes of a cluster
                 """,
             examples: [
-                .init("a local server for testing", "server"),
+                .init("the server that init has set up, or else a trial on this machine only", "server"),
                 .init("set up a private server with HTTPS", "server init --domain piko.example.com"),
             ],
             usual: Self.usualFlags)
@@ -47,10 +48,9 @@ struct ServerRun: KeyedCommand {
         var isOnlyChecked = false
         var secrets: SecretFileContents?
         let configuration = try StayingCommand.configuration(
-            keys, defaults: ServerConfiguration(), logging: \.log,
+            keys, defaults: ServerConfiguration(), logging: \.log, insecure: \.insecure,
             check: { (configuration, log) throws(ConfigurationError) in
                 files = try NamedFiles.read(configuration, log: log)
-                OpenPorts.warn(about: configuration, log: log)
                 // A server that starts does not wait for the answer.
                 if isOnlyChecked { LoginProviderCheck.runBlocking(for: configuration.login, log: log) }
             },
@@ -60,19 +60,12 @@ struct ServerRun: KeyedCommand {
                 try NamedFiles.checkKeySets(new, replacing: current)
             }
         ) {
-            var loaded = try Self.load(arguments, keys, help) { path in
+            let loaded = try Self.load(arguments, keys, help, for: .start) { path in
                 let lines = try SecretFile.read(path, previousSecrets: secrets)
                 secrets = lines
                 return lines
             }
             isOnlyChecked = loaded.file.check
-            // The file is not loaded, because that would close servers that run without it.
-            if loaded.file.path.isEmpty, let file = LocalServerLocator.initializedFile {
-                let command: String = "piko server --config.path \(UntrustedText.escaped(file, for: .command))"
-                let text: String = "the secret and access rules of \(file) do not apply; to use them, run: \(command)"
-                loaded.warnings.append(ConfigurationWarning(.unusedFile, text))
-                loaded.configuration.unusedFile = file
-            }
             return loaded
         }
         ParentWatch.start()
@@ -81,11 +74,15 @@ struct ServerRun: KeyedCommand {
         throw CommandExit.code(process.run())
     }
 
+    /// Only a start reads the file of `init`, and can be a trial.
+    enum Purpose { case start, initialization, installation }
+
     static func load(
         _ arguments: [String], _ keys: [ConfigurationKey<ServerConfiguration>], _ help: CommandHelp,
+        for purpose: Purpose,
         secrets: (_ path: String) throws -> SecretFileContents = { try SecretFile.read($0) }
     ) throws -> Loaded<ServerConfiguration> {
-        var loaded = try read(arguments, keys, help)
+        var loaded = try read(arguments, keys, help, for: purpose)
         _ = try loaded.arguments()
         try loaded.refuseEmptiedFile()
         try complete(&loaded, secrets: secrets)
@@ -93,13 +90,25 @@ struct ServerRun: KeyedCommand {
         return loaded
     }
 
-    /// Reads the flags and the file, on top of the defaults that follow from `domain` and `address`.
+    /// Reads the flags and the file, on top of the defaults of a trial, or those of `domain` and `address`.
     static func read(
-        _ arguments: [String], _ keys: [ConfigurationKey<ServerConfiguration>], _ help: CommandHelp
+        _ arguments: [String], _ keys: [ConfigurationKey<ServerConfiguration>], _ help: CommandHelp,
+        for purpose: Purpose
     ) throws -> Loaded<ServerConfiguration> {
-        var loaded = try Loaded.read(arguments, into: ServerConfiguration(), flags: keys, fileKeys: keys, help: help)
-        if let defaults = loaded.configuration.domainDefaults {
-            loaded = try Loaded.read(arguments, into: defaults, flags: keys, fileKeys: keys, help: help)
+        let defaultFile: () throws -> String? = { try LocalServerLocator.initializedFile() }
+        func load(over defaults: ServerConfiguration) throws -> Loaded<ServerConfiguration> {
+            try Loaded.read(
+                arguments, into: defaults, flags: keys, fileKeys: keys, help: help, isInstall: purpose == .installation,
+                defaultFile: purpose == .start ? defaultFile : nil)
+        }
+
+        var loaded = try load(over: ServerConfiguration())
+        // A service or a container is meant for other machines. On loopback, it would be ready and serve none.
+        let mayBeTrial =
+            purpose == .start && loaded.file.path != LocalServerLocator.systemFile && !ThisProcess.isEntryPoint
+        let server = loaded.configuration
+        if let defaults = server.domainDefaults ?? (mayBeTrial ? server.trialDefaults : nil) {
+            loaded = try load(over: defaults)
             loaded.configuration.derivePublicURL()
         }
         return loaded
@@ -121,6 +130,7 @@ struct ServerRun: KeyedCommand {
         try loaded.configuration.check()
         try Features.server.checkSupports(loaded.configuration)
         try ServerProcess.check(loaded.configuration)
+        try loaded.configuration.checkSafety(on: .current, proxies: .process)
         loaded.warnings += loaded.configuration.ruleWarnings
     }
 }

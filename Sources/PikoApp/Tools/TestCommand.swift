@@ -19,7 +19,7 @@ struct TestCluster: KeyedCommand {
 
     func run(_ arguments: [String]) throws {
         let configuration = try StayingCommand.configuration(
-            TestClusterConfiguration.keys, defaults: TestClusterConfiguration(), logging: \.log
+            TestClusterConfiguration.keys, defaults: TestClusterConfiguration(), logging: \.log, insecure: \.insecure
         ) { try Self.load(arguments) }
         throw CommandExit.code(TestClusterProcess(configuration: configuration).run())
     }
@@ -36,6 +36,7 @@ struct TestCluster: KeyedCommand {
         let loaded = try Loaded.read(
             arguments, into: TestClusterConfiguration(), flags: keys, fileKeys: keys, help: help)
         _ = try loaded.arguments()
+        try loaded.configuration.checkSafety()
         return loaded
     }
 }

@@ -21,8 +21,6 @@ public struct EndpointDial: Sendable {
     package var requestID: String?
     /// Keeps connections with one of several sticky agents; nil: each may get another one.
     public var affinity: AgentAffinity?
-    /// Called if the server has accepted a connection without checking the token.
-    package var onPublicEndpoint: (@Sendable (_ endpoint: String) -> Void)?
     /// Called if a session has opened without the resumption that it asked for.
     package var onUnresumable: (@Sendable (_ endpoint: String) -> Void)?
 

@@ -256,7 +256,6 @@ public final class EndpointSession: ConnectionHandler {
     private func attemptDidEnd(_ result: Result<Connection, DialFailure>) {
         guard let attempt else { return }
         let listener: String? = attempt.dial.node.listener
-        if attempt.listener == nil, attempt.dial.node.exposure != nil { settings.onPublicEndpoint?(endpoint) }
 
         switch result {
         case .failure(var cause):

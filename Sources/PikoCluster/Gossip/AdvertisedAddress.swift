@@ -45,14 +45,6 @@ package enum MachineAddress {
         return kind + (candidate.interface == defaultInterface ? 0 : 1)
     }
 
-    /// Whether a host is reachable from the internet. Names are not resolved; one with four labels counts as public.
-    package static func isPublic(_ host: String) -> Bool {
-        NumericAddress(ignoringZone: host)?.isPublic ?? (host.split(separator: ".").count == 4)
-    }
-
-    /// The current public addresses of this machine.
-    package static var publicHosts: [String] { interfaces().map(\.host).filter(isPublic) }
-
     /// The current address of this machine that other nodes can use.
     static var current: String { choose(interfaces(), defaultInterface: ThisMachine.defaultInterface) }
 

@@ -50,12 +50,6 @@ extension WorkloadConfiguration {
                     "\(key).subjects: an account that registers the name in \"\(subject)\" after you release it may "
                         + "get the same subject; use ids, as in repo:OWNER@ID/REPO@ID:... or project_id:ID:..."))
         }
-
-        if case .page(let url, _)? = KeySetLocation(keySetURL.isEmpty ? issuer : keySetURL), url.isReadable {
-            warnings.append(
-                ConfigurationWarning(
-                    .plainKeySet, "\(key): an attacker in the network can replace the issuer's keys; use https"))
-        }
         return warnings
     }
 }

@@ -14,6 +14,7 @@ public struct ForwardListConfiguration: Equatable, Sendable {
 
     public static var flags: [ConfigurationKey<Self>] {
         let output = ConfigurationKey("output", \Self.output, .word("FORMAT"), "Output format: table, yaml or json.")
-        return [output.short("-o")] + fileKeys.filter { $0.path.hasPrefix("connect.") && $0.path != "connect.resume" }
+        return [output.short("-o")]
+            + fileKeys.filter { $0.path.hasPrefix("connect.") && $0.path != "connect.resume" || $0.path == "insecure" }
     }
 }

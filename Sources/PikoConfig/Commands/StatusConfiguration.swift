@@ -15,6 +15,7 @@ public struct StatusConfiguration: Equatable, Sendable {
     /// A file with the token. Empty: no file.
     public var tokenFile = ""
     public var tls = ClientTLSConfiguration()
+    public var insecure = false
     /// The ID of the node to forward the query to. Empty: the queried node answers itself.
     public var forward = ""
     /// Show only nodes with this status. Empty: all.
@@ -58,6 +59,7 @@ public struct StatusConfiguration: Equatable, Sendable {
             ),
             ConfigurationKey("output", \.output, .optionalWord("FORMAT"), "Output format: table, yaml or json.")
                 .short("-o"),
+            SharedKeys.insecure(\.insecure),
         ]
         return own + SharedKeys.clientTLS.under("tls", \.tls).under("server", \.self)
     }

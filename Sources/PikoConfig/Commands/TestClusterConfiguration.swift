@@ -15,8 +15,18 @@ public struct TestClusterConfiguration: Equatable, Sendable {
     public var engine = EngineConfiguration()
     public var log = LogConfiguration()
     public var gracePeriod: Duration = .seconds(60)
+    public var insecure = false
 
     public init() { engine.loops = 1 }
+
+    /// The safety rule: the nodes require no tokens, so the load balancer must stay on loopback.
+    public func checkSafety() throws(ConfigurationError) {
+        let ports = [("upstream", upstream), ("proxy", proxy), ("admin", admin)]
+        guard !insecure, let (name, _) = ports.first(where: { !HostClassifier.isLocalName($1.bindAddr.host) }) else {
+            return
+        }
+        throw .unsafe("\(name).bind_addr", risk: "other machines would need no token", step: "Use a loopback address")
+    }
 
     public static var keys: [ConfigurationKey<Self>] {
         let own: [ConfigurationKey<Self>] = [.init("nodes", \.nodes, .integer(1...100), "Number of nodes.")]
@@ -28,6 +38,7 @@ public struct TestClusterConfiguration: Equatable, Sendable {
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod)]
+            + [SharedKeys.insecure(\Self.insecure, "Allow addresses that other machines reach, and any host name.")]
     }
 
     private static var churnKeys: [ConfigurationKey<ChurnConfiguration>] {

@@ -16,7 +16,7 @@ extension AgentConfiguration {
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT exits immediately"), listeners]
-            + [SharedKeys.streamWindow(\Self.streamWindow)]
+            + [SharedKeys.streamWindow(\Self.streamWindow), SharedKeys.insecure(\Self.connect.insecure)]
     }
 
     private static var connectKeys: [ConfigurationKey<AgentConnectConfiguration>] {

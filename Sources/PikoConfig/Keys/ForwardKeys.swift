@@ -20,6 +20,7 @@ extension ForwardConfiguration {
             + SharedKeys.engine.under("engine", \.engine)
             + SharedKeys.log.under("log", \.log)
             + [SharedKeys.gracePeriod(\.gracePeriod, after: "SIGTERM. SIGINT exits immediately"), limits, ports.live()]
+            + [SharedKeys.insecure(\Self.connect.insecure)]
     }
 
     /// `--to` of `piko forward tcp`.

@@ -40,10 +40,4 @@ extension LoginConfiguration {
                 "proxy.public_url: expected a URL such as https://*.piko.example.com, since login is set")
         }
     }
-
-    /// Whether the provider is reached without TLS over a network.
-    var lacksTLS: Bool {
-        guard let url = ConfiguredURL(issuer), url.scheme == .http else { return false }
-        return !url.isOnThisMachine
-    }
 }

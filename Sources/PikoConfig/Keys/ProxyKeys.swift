@@ -17,7 +17,10 @@ extension ProxyConfiguration {
                 "local: prefer tunnels of this node. cluster: use all tunnels of the cluster equally."),
             ConfigurationKey(
                 "domains", \.domains, .domains("domains such as piko.example.com"),
-                "Accepted domains, such as piko.example.com. Requests for other domains get a 421. Default: all."
+                """
+                Accepted domains, such as piko.example.com. Requests for other domains get a 421. Default: all, or \
+                localhost if the port has no authentication.
+                """
             ).unset(by: "[]"),
             .init(
                 "public_url", \.publicURL, .publicURL,

@@ -94,15 +94,7 @@ extension ValueType<ConnectHeaders> {
 
 extension ValueType<Bool> {
     public static var boolean: Self {
-        Self("", "true or false", read: Self.parse) { $0 ? "true" : "false" }
-    }
-
-    private static func parse(_ text: String) -> Bool? {
-        switch text.lowercased() {
-        case "true", "t", "1", "yes", "y", "on": true
-        case "false", "f", "0", "no", "n", "off": false
-        default: nil
-        }
+        Self("", "true or false", read: { Bool(setting: $0) }) { $0 ? "true" : "false" }
     }
 }
 

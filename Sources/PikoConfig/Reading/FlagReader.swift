@@ -103,6 +103,12 @@ public struct FlagReader<Root> {
         }
     }
 
+    /// Returns `insecure` as a setting, if it is true.
+    public func insecureSetting(of root: Root) -> [FlagSetting] {
+        guard keys.first(where: { $0.path == "insecure" })?.written(root) == "true" else { return [] }
+        return settings(Given(values: ["insecure": ["true"]]))
+    }
+
     private func take(_ argument: String, _ left: inout ArraySlice<String>, _ given: inout Given)
         throws(ConfigurationError)
     {

@@ -20,7 +20,6 @@ package final class NodeDiagnosticsSource {
     private var keySets = KeySetFailureReporter()
     private var hasBeenReady: Bool = false
     private let refusedTokens: RefusedTokenScanner
-    private lazy var publicReport = PublicEndpointReporter(on: loop)
 
     init(_ node: ServerNode, gossip: LoopBound<GossipShell>, adminRefusals: Counter?, on loop: EventLoop) {
         self.node = node
@@ -45,7 +44,6 @@ package final class NodeDiagnosticsSource {
         limits.failedDials = exhaustedDials
         limits.reportNewRefusals(node, adminRefusals: adminRefusals?["503"] ?? 0)
         keySets.reportNewFailures(node)
-        publicReport.updateReportIfDue(node)
     }
 
     // MARK: Peers

@@ -50,7 +50,6 @@ extension ControlLoop {
             adminAddress: AdvertisedAddress.of(configuration.admin.advertiseAddr, bound: admin),
             gossipAddress: AdvertisedAddress.of(configuration.cluster.gossip.advertiseAddr, bound: bound),
             cluster: configuration.cluster, table: node.table)
-        warnOfOpenGossip(configuration.cluster, node.log)
         let shell = GossipShell(start, port: port, view: node.cluster, log: node.log.named("gossip"), on: gossip.loop)
         gossip.value = shell
         node.registry.watch { [weak node] in
@@ -80,16 +79,6 @@ extension ControlLoop {
             joinFailed(node)
         }
         shell.setChecksAccess(!configuration.access.isEmpty)
-    }
-
-    private static func warnOfOpenGossip(_ cluster: ClusterConfiguration, _ log: Log) {
-        let isAlone = cluster.join.isEmpty && cluster.gossipAddress.host == "127.0.0.1"
-        guard cluster.gossip.keys.isEmpty || cluster.gossip.acceptUnsealed, !isAlone else { return }
-        log.named("gossip").warn(
-            "gossip is open: everybody who reaches its port can join the cluster and redirect requests"
-        ) {
-            $0.add("set", cluster.gossip.keys.isEmpty ? "cluster.gossip.keys" : "cluster.gossip.accept_unsealed=false")
-        }
     }
 
     private static func isolationDidChange(on node: ServerNode, seeds: [String]) {

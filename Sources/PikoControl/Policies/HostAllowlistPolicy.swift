@@ -6,7 +6,10 @@ import PikoCore
 import PikoProxy
 
 struct HostAllowlistPolicy: Policy {
+    /// Without authentication, peers may be known by their loopback address alone, which a browser has too.
+    let checksPeers: Bool
+
     func decide(about request: any PolicyInput) -> PolicyDecision {
-        !request.isForwarded && request.site.isForeign ? .refuse(.unknownHost) : .pass
+        request.site.isForeign && (checksPeers || !request.isForwarded) ? .refuse(.unknownHost) : .pass
     }
 }

@@ -5,12 +5,16 @@ import PikoCore
 import PikoProxy
 
 struct OriginPolicy: Policy {
-    private let allowed: [String]
-
-    init(allowed: [String]) { self.allowed = allowed }
+    let allowed: [String]
+    /// An image or a link has no Origin. Only a port without authentication refuses them: a public site needs both.
+    let refusesCrossSite: Bool
 
     func decide(about request: any PolicyInput) -> PolicyDecision {
-        guard WebSocketUpgradeCheck.hasForbiddenOrigin(request.head, allowed: allowed) else { return .pass }
+        let head = request.head
+        let isCrossSite =
+            refusesCrossSite && !head.traits.hasOrigin
+            && head.fields.value(named: "sec-fetch-site")?.elementsEqual("cross-site".utf8) == true
+        guard isCrossSite || WebSocketUpgradeCheck.hasForbiddenOrigin(head, allowed: allowed) else { return .pass }
         if request.isTCP { return .refuse(.foreignOrigin) }
         request.excludeTCPServices(.foreignPage)
         return .pass

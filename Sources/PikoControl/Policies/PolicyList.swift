@@ -37,8 +37,9 @@ extension ServerLoop {
                 configuration, check: access, gate: proxyGate, authenticator: authenticator, log: node.log.named("auth")
             ))
         add(TokenRemovalPolicy(configuration, gate: proxyGate, tokens: node.tokens, authenticator: authenticator))
-        add(proxy.domains.isEmpty ? nil : HostAllowlistPolicy())
-        add(OriginPolicy(allowed: proxy.allowedOrigins))
+        let isLocalOnly = configuration.isProxyPortLocalOnly
+        add(proxy.domains.isEmpty && !isLocalOnly ? nil : HostAllowlistPolicy(checksPeers: isLocalOnly))
+        add(OriginPolicy(allowed: proxy.allowedOrigins, refusesCrossSite: isLocalOnly))
 
         return list.compactMap(\.self)
     }

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: MIT
-// Finds the public TCP and UDP endpoints of the cluster, for the lists of endpoints and of problems.
+// Finds the public TCP and UDP endpoints of the cluster, for the lists of endpoints.
 
 import PikoCluster
 import PikoCore
-import PikoEngine
-import PikoRuntime
 
 /// A snapshot of the rules and of what agents offer. Any thread.
 package struct EndpointExposureSnapshot: Sendable {
@@ -17,7 +15,7 @@ package struct EndpointExposureSnapshot: Sendable {
     }
 
     package func contains(_ endpoint: String) -> Bool {
-        exposure.exposureReason(of: endpoint, offers: offers(of: endpoint)) != nil
+        exposure.isPublic(endpoint, offers: offers(of: endpoint))
     }
 
     package func access(to endpoint: String) -> EndpointAccessSummary {
@@ -38,41 +36,6 @@ package struct EndpointExposureSnapshot: Sendable {
             var row = row
             row.isPublic = contains(row.endpoint)
             return row
-        }
-    }
-
-    /// The endpoints that are public although no setting asks for that, sorted.
-    fileprivate var unprotected: [String] {
-        guard exposure.isUnprotected else { return [] }
-        let offers = nodes.flatMap { Array($0.offers) }
-        return Set(offers.filter { exposure.exposureReason(of: $0.key, offers: $0.value) == .unprotected }.map(\.key))
-            .sorted()
-    }
-}
-
-/// Keeps the report about unprotected endpoints up to date. Control loop only.
-final class PublicEndpointReporter {
-    private static let interval: TimeAmount = .seconds(2)
-
-    private let builder: BackgroundJobQueue
-    private var nextScan: Deadline = .distantPast
-
-    init(on loop: EventLoop) { builder = BackgroundJobQueue(on: loop) }
-
-    func updateReportIfDue(_ node: ServerNode) {
-        guard node.exposure.isUnprotected else { return node.reports.remove(.publicEndpoints, key: "") }
-        let start = Deadline.now
-        guard start >= nextScan else { return }
-
-        nextScan = .distantFuture
-        builder.run {
-            EndpointExposureSnapshot(node).unprotected
-        } then: { [self] names in
-            // Wait 100 times as long as the scan took, so that scans use about 1% of a core even with many endpoints.
-            nextScan = start + max(Self.interval, min((Deadline.now - start) * 100, .seconds(10)))
-            guard !names.isEmpty else { return node.reports.remove(.publicEndpoints, key: "") }
-            node.reports.add(
-                .publicEndpoints, subject: "", detail: ServerConfiguration.abbreviatedList(of: names), for: .max)
         }
     }
 }

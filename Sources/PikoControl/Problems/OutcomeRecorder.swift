@@ -227,7 +227,7 @@ final class OutcomeRecorder {
     }
 
     private func acceptsAnonymousClients(_ tunnel: ServerTunnel) -> Bool {
-        tunnel.service.speaks == .tls || node.exposure.exposureReason(of: tunnel.endpoint, service: .tcp) != nil
+        tunnel.service.speaks == .tls || node.exposure.isPublic(tunnel.endpoint, service: .tcp)
             || node.configuration.ports.contains { $0.endpointID == tunnel.endpoint }
     }
 

@@ -134,7 +134,7 @@ final class ServerPhases: RequestPhases {
     func openSession(for client: ClientConnection, head: RequestHead) -> SessionOpening {
         guard let server else { return .refused(.notFound) }
         if client.isForwarded { return server.memberSessions.open(on: client.downstream, head) }
-        return server.forwardConnections.openSharedConnection(for: client, head: head, exposure: exposure(to: client))
+        return server.forwardConnections.openSharedConnection(for: client, head: head)
     }
 
     /// Whether an agent has connected to the bare name of `domain`, or of one of `proxy.domains`.
@@ -165,12 +165,10 @@ final class ServerPhases: RequestPhases {
     }
 
     func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection) {
-        if error == .upgradeRequired {
-            var handshake = HandshakeResponse()
-            handshake.exposure = exposure(to: client)
-            response.lines += handshake.lines
-        }
         response.advice = workloadHint(for: client, refusedFor: response.tokenFault ?? error.tokenFault)
+        if error.kind == .unknownHost, server?.node.configuration.isProxyPortLocalOnly == true {
+            response.advice = "a port without authentication accepts only local host names, and proxy.domains"
+        }
         guard client.request.hasHead, !client.isTCP || error.kind == .unknownHost else { return }
 
         // By default, nginx and Apache replace the host.

@@ -69,17 +69,10 @@ extension ServerPhases {
         client.request.stickyAgents = agent.map { [$0] } ?? []
     }
 
-    func exposure(to client: ClientConnection) -> PublicExposureClassifier.ExposureReason? {
-        guard client.checked?.grant == nil else { return nil }
-        return server?.access.permissions.exposure.exposureReason(
-            of: client.endpoint, service: client.resolution.speaks)
-    }
-
     private func acceptUpgrade(of client: ClientConnection, tcp: TCPClientHandshake, tunnel: ServerTunnel?) {
         var fields = HandshakeResponse(nodeID: server?.node.id)
         fields.listener = tcp.resumableListenerID(of: tunnel)?.id
         fields.mark = tunnel?.service.mark
-        fields.exposure = exposure(to: client)
         if client.kind == .nodeStream || client.kind == .forwardStream {
             fields.path = client.request.hasChangedLoop ? .detour : .shared
         }

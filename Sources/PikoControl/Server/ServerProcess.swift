@@ -110,6 +110,7 @@ public final class ServerProcess {
     private func check(_ plan: ReloadPlan<ServerConfiguration>) throws(ConfigurationError) {
         do throws(ConfigurationError) {
             try plan.configuration.check()
+            try plan.configuration.checkSafety(on: .current, proxies: .process)
         } catch {
             guard !plan.needRestart.isEmpty else { throw error }
             throw ConfigurationError(

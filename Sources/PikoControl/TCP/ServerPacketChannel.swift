@@ -166,16 +166,16 @@ extension ServerProcess {
         let upstream = node.configuration.upstream
         let key = "upstream.bind_addr"
         // With port 0, each loop would get another port.
-        let isShared = upstream.bindAddr.port != 0 && ThisMachine.canShareUDPPorts
+        let isShared = upstream.datagramAddr.port != 0 && ThisMachine.canShareUDPPorts
         let members = isShared ? node.loops.members[...] : node.loops.members.prefix(1)
 
         do throws(BindFailure) {
-            let bound = try Binding.candidates(upstream.bindAddr, key: key, on: members[0].loop)
-            let own = HostPort(AdvertisedAddress.of(upstream.advertiseAddr, bound: bound[0])) ?? upstream.bindAddr
+            let bound = try Binding.candidates(upstream.datagramAddr, key: key, on: members[0].loop)
+            let own = HostPort(AdvertisedAddress.of(upstream.advertiseAddr, bound: bound[0])) ?? upstream.datagramAddr
             let reached = try Binding.candidates(own, key: "upstream.advertise_addr", on: members[0].loop)
 
             for member in members {
-                try Binding.listenOnce(at: upstream.bindAddr, key: key, isSingle: true, on: member) {
+                try Binding.listenOnce(at: upstream.datagramAddr, key: key, isSingle: true, on: member) {
                     [count = members.count] server, address throws(EngineError) in
                     try server.publicPorts.openEncryptedDatagramPort(
                         at: address, advertisedAs: reached[0], on: server, loopCount: count)

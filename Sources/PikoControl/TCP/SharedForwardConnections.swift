@@ -29,9 +29,7 @@ final class SharedForwardConnections {
     }
 
     /// Takes over the client's connection. Called inside its didRead, after the policies.
-    func openSharedConnection(
-        for client: ClientConnection, head: RequestHead, exposure: PublicExposureClassifier.ExposureReason?
-    ) -> SessionOpening {
+    func openSharedConnection(for client: ClientConnection, head: RequestHead) -> SessionOpening {
         let filter = client.resolution.filter
         if !client.request.hasChangedLoop, let loop = otherLoopWithTunnel(for: client.endpoint, filter: filter) {
             return .otherLoop(loop)
@@ -40,7 +38,6 @@ final class SharedForwardConnections {
         var response = HandshakeResponse(nodeID: server.node.id)
         response.acceptsStreams = true
         response.listener = server.node.soleListenerID(of: client.endpoint)
-        response.exposure = exposure
         client.downstream.write(WebSocketUpgrade.answer(to: head, response), more: true)
 
         let connection = SharedForwardConnection(

@@ -111,8 +111,6 @@ struct TunnelOpener {
         var response = server.node.handshakeResponse(for: agent, at: endpoint)
         response.confirmTunnelOptions(of: request, isOurAgent: isOurAgent, rules: server.access.permissions.access)
         response.waitsForProgress = isOurAgent
-        response.exposure = server.access.permissions.exposure.exposureReason(
-            of: endpoint, offers: ServiceAdvertisement.offers(for: request.service, allowed: request.allowedClients))
         return response
     }
 

@@ -114,6 +114,9 @@ final class UpstreamHandshake: ConnectionHandler {
         if ReservedPath.parseServicePath(head.pathAndQuery) != nil {
             return refuse(connection, .portForAgents)
         }
+        if !server.node.configuration.upstreamPortAcceptsHost(of: head) {
+            return refuse(connection, HandshakeRefusal(status: 421, text: ProxyError.unknownHost.text))
+        }
         if let refusal = AgentRequestTarget.refusalForControlCharacters(head) { return refuse(connection, refusal) }
         if RelayedDialAttestation.hasRelayedDialPrefix(head.pathAndQuery) {
             guard let passed, request.continuesTunnel else { return refuse(connection, .notFound) }

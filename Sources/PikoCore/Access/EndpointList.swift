@@ -46,7 +46,7 @@ public struct EndpointList: Sendable {
 
                 var row = Row(endpoint: endpoint, service: offer.service, isOnline: online[endpoint] != nil)
                 row.isPublic =
-                    exposure?.exposureReason(of: endpoint, offers: offers.filter { $0.service == row.service }) != nil
+                    exposure?.isPublic(endpoint, offers: offers.filter { $0.service == row.service }) ?? false
                 rows.insert(row)
             }
         }

@@ -1,16 +1,8 @@
 // SPDX-License-Identifier: MIT
 // Which TCP and UDP endpoints are public: any host can connect to them, without a token. It decides nothing about
-// access; agents, forwards, the lists of endpoints and the list of problems report it. Pure.
+// access; the lists of endpoints show it. Pure.
 
 public struct PublicExposureClassifier: Sendable {
-    /// The raw value is that of `x-piko-public`.
-    public enum ExposureReason: String, Sendable {
-        /// A rule for `everyone` or an element of `ports` makes the endpoint public.
-        case intended
-        /// The server does not authenticate clients.
-        case unprotected
-    }
-
     private struct EndpointPortKey: Hashable {
         let endpoint: String
         let service: ServiceProtocol
@@ -26,7 +18,7 @@ public struct PublicExposureClassifier: Sendable {
 
     public init(_ server: ServerConfiguration, rules: AccessRules? = nil) {
         // Behind an ingress, a server on loopback is as public as the ingress.
-        let hasIngress = !server.domain.isEmpty || server.proxy.publicURL != nil || !server.proxy.trustedProxies.isEmpty
+        let hasIngress = server.ingressKey != nil
         let isRemote = { (address: HostPort) -> Bool in hasIngress || !HostClassifier.isLoopback(address.host) }
 
         self.rules = rules ?? AccessRules(forClientsOf: server)
@@ -39,36 +31,29 @@ public struct PublicExposureClassifier: Sendable {
             })
     }
 
-    /// Whether other hosts reach the proxy port, and the server authenticates no client there.
-    public var isUnprotected: Bool { isReachable && !rules.isConfigured && rules.firstRule?.admitsEveryone == true }
-
-    /// nil if the endpoint is not public. A network listener never is: it refuses anonymous clients.
-    public func exposureReason(of endpoint: String, service: ServiceProtocol) -> ExposureReason? {
-        guard service == .tcp || service == .udp else { return nil }
+    /// A network listener is never public: it refuses anonymous clients.
+    public func isPublic(_ endpoint: String, service: ServiceProtocol) -> Bool {
+        guard service == .tcp || service == .udp else { return false }
         let hasPort = ports.contains(EndpointPortKey(endpoint: endpoint, service: service))
         guard hasPort || isReachable,
-            let rule = EndpointRules(for: endpoint, by: rules).matchForNonHTTPClient(isUDP: service == .udp).rule,
-            rule.admitsEveryNetwork, rule.admitsEveryone || hasPort && hasOpenPorts && rule.yieldsToOpenPorts
-        else { return nil }
-        return hasPort || rules.isConfigured ? .intended : .unprotected
+            let rule = EndpointRules(for: endpoint, by: rules).matchForNonHTTPClient(isUDP: service == .udp).rule
+        else { return false }
+        return rule.admitsEveryNetwork && (rule.admitsEveryone || hasPort && hasOpenPorts && rule.yieldsToOpenPorts)
     }
 
-    /// Why an endpoint whose agents advertise these services is public; nil if it is not. An agent's own `allow` list
-    /// can keep the endpoint private.
-    public func exposureReason(of endpoint: String, offers: [ServiceAdvertisement]) -> ExposureReason? {
+    /// Whether an endpoint whose agents advertise these services is public. An agent's own `allow` list can keep the
+    /// endpoint private.
+    public func isPublic(_ endpoint: String, offers: [ServiceAdvertisement]) -> Bool {
         // An offline endpoint advertises no services, so take its protocol from its entry in `ports`.
         guard !offers.isEmpty else {
-            let services = [ServiceProtocol.tcp, .udp].filter {
-                ports.contains(EndpointPortKey(endpoint: endpoint, service: $0))
+            return [ServiceProtocol.tcp, .udp].contains {
+                ports.contains(EndpointPortKey(endpoint: endpoint, service: $0)) && isPublic(endpoint, service: $0)
             }
-            return services.compactMap { exposureReason(of: endpoint, service: $0) }.first
         }
-
-        let kinds = offers.compactMap { offer -> ExposureReason? in
-            offer.admitsClient(withHashes: ServiceAdvertisement.allowEntryHashes(admitting: nil))
-                ? exposureReason(of: endpoint, service: offer.service) : nil
+        return offers.contains {
+            $0.admitsClient(withHashes: ServiceAdvertisement.allowEntryHashes(admitting: nil))
+                && isPublic(endpoint, service: $0.service)
         }
-        return kinds.contains(.unprotected) ? .unprotected : kinds.first
     }
 
     /// Summarizes which clients may use an endpoint of any protocol, assuming that they can reach the server.
@@ -89,7 +74,7 @@ public struct PublicExposureClassifier: Sendable {
         }
 
         // A public port needs neither a token nor a certificate.
-        if exposureReason(of: endpoint, offers: offers) != nil { access.level = .open }
+        if isPublic(endpoint, offers: offers) { access.level = .open }
         if access.level == .open { access.limits = [] }
         if access.level == .open || needsCertificate || !offers.isEmpty { access.publicPaths = [] }
         return access

@@ -19,7 +19,6 @@ struct HandshakeField {
     static let dialled = Self("x-piko-dialled")
     static let early = Self("x-piko-early")
     static let exclusive = Self("x-piko-exclusive")
-    static let exposure = Self("x-piko-public")
     static let forNode = Self("x-piko-for-node")
     /// Has no "x-", so that it passes a proxy that removes the others.
     static let framed = Self("piko-framed")

@@ -43,8 +43,6 @@ public struct HandshakeResponse: Equatable, Sendable {
     public var seenAs: String?
     /// The public addresses of a TCP or UDP endpoint. An empty host stands for the server's own.
     public var ports: [HostPort] = []
-    /// Why the endpoint is public; nil if it is not. A forward receives this only if the node did not check its token.
-    public var exposure: PublicExposureClassifier.ExposureReason?
     /// nil if clients can use HTTPS.
     public var missingCertificate: MissingCertificateReason?
     /// The address of another agent that serves the endpoint, or "?" if the node withholds it.
@@ -118,7 +116,6 @@ public struct HandshakeResponse: Equatable, Sendable {
         seenAs = fields.printableText(.seenAs)
         ports = fields.printableText(.ports)?.split(separator: ",").compactMap { HostPort($0) } ?? []
         missingCertificate = fields.printableText(.noCertificate).flatMap(MissingCertificateReason.init)
-        exposure = fields.printableText(.exposure).flatMap(PublicExposureClassifier.ExposureReason.init)
         otherAgent = fields.printableText(.shared)
         sendsPreambles = fields.printableText(.resume) != nil
         hasChannels = fields.printableText(.channel) != nil
@@ -150,7 +147,6 @@ public struct HandshakeResponse: Equatable, Sendable {
         writer.add(.seenAs, value: seenAs)
         writer.add(.ports, list: ports)
         writer.add(.noCertificate, value: missingCertificate?.rawValue)
-        writer.add(.exposure, value: exposure?.rawValue)
         writer.add(.shared, value: otherAgent)
         writer.add(.resume, if: sendsPreambles)
         writer.add(.channel, if: hasChannels)

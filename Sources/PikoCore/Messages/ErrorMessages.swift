@@ -62,7 +62,8 @@ extension Message {
             410, "the agent of this connection has ended", "The session cannot resume, because its agent has exited.",
             fix: "Open a new connection."),
         .response(
-            421, "host not served", "The `Host` header matches none of the server's domains.",
+            421, "host not served",
+            "`Host` matches none of the server's domains. A port without authentication accepts only local names.",
             fix: "Add it to `proxy.domains` or `hosts`, or let the ingress keep `Host`."),
         .response(
             421, "this endpoint needs a TLS connection of its own",

@@ -87,9 +87,6 @@ extension Message {
             unclear: "no configuration", "The configuration file is empty.",
             fix: "Check `--config.path`, and the step that writes the file."),
         .warning(
-            "configuration file not used", "The server runs without the configuration file of `piko server init`.",
-            fix: "Start the systemd service, or pass the file with `--config.path`."),
-        .warning(
             "port not checked", "The port of {key} is in use, and another user's server may be the one that uses it.",
             fix: "Run `--config.check-start` as that user, or as root."),
         .warning(
@@ -114,24 +111,11 @@ extension Message {
             "The command's arguments name no address, so it may bypass the forward.",
             fix: "Add the options that `error` names."),
         .warning(
-            unclear: "secret that everybody knows", "A secret is a public placeholder, so tokens can be forged.",
-            fix: "Replace it with the output of `openssl rand -hex 32`."),
-        .warning(
-            "secret is short", "A secret is short enough to be guessed.",
-            fix: "Replace it with the output of `openssl rand -hex 32`."),
-        .warning(
             "secret is not text", "A secret is not valid text, so tokens with a weaker key are still accepted.",
             fix: "Rotate the secret."),
         .warning(
-            unclear: "tenant without endpoints",
-            "A tenant has no list of endpoints, so its agents can serve every endpoint.",
-            fix: "Set `endpoints` in its entry of `upstream.tenants`."),
-        .warning(
             "tenants overlap", "Two tenants can serve the same endpoints.",
             fix: "Separate their `endpoints` in `upstream.tenants`."),
-        .warning(
-            "agents need no token", "Agents need no token, so any host that reaches the port can serve any endpoint.",
-            fix: "Set `secret_file`, or a key in `upstream.auth`."),
         .warning(
             "JWKS without audience", "A port accepts tokens that its issuer has signed for other services.",
             fix: "Set `audience` in that `auth` section."),
@@ -139,20 +123,14 @@ extension Message {
             "subject without ids", "A workload's subject has a name that another account may register later.",
             fix: "Switch the repository or project to subjects with ids, and list those."),
         .warning(
-            "JWKS without TLS", "The keys of a workload's issuer are fetched without TLS.",
-            fix: "Use an `https` or `file` URL."),
-        .warning(
-            "login without TLS", "The SSO provider is reached without TLS, so users can be impersonated.",
-            fix: "Use `https://` in `login.issuer`."),
-        .warning(
             unclear: "port that nobody can use", "A public port denies all clients.",
             fix: "Add an access rule that allows `everyone` for its endpoint."),
         .warning(
             unclear: "name without HTTPS", "A host name gets no certificate, or no requests.",
             fix: "Choose another name, or give it a certificate file, as `error` suggests."),
         .warning(
-            "port open to the internet", "The port {addr} is open to the internet.",
-            fix: "Set the key that `set` names, or close the port with a firewall."),
+            "insecure is set", "`insecure` is set, so piko does not refuse unsafe settings.",
+            fix: "Run `--config.check --insecure=false` to see what needs it."),
     ]
 
     /// TLS and certificates
@@ -322,10 +300,6 @@ extension Message {
         .warning(
             unclear: "gossip not taken", "A gossip message was rejected.",
             fix: "Look up its `reason` under `piko_gossip_rejected_total` in the metrics."),
-        .warning(
-            unclear: "gossip is open: everybody who reaches its port can join the cluster and redirect requests",
-            "Gossip is unauthenticated: any host that reaches its port can join and redirect requests.",
-            fix: "Set `secret_file`, or the key that `set` names."),
         .error(
             "another node has this node's id", "Another node at {addr} has the id of this node.",
             fix: "Give each node a unique `cluster.node_id`."),
@@ -410,9 +384,6 @@ extension Message {
         .error(
             "server not reached", "Cannot connect to {url}.",
             fix: "Follow the `hint`. Troubleshooting explains the other fields."),
-        .warning(
-            "endpoint is public", "{endpoint_id} is public: clients need no token.",
-            fix: "To require tokens, set `secret_file` on the server."),
         .info("endpoint is shared", "Another agent also serves the endpoint, so they share the requests."),
         .warning(
             unclear: "the service is ill", "The service is unhealthy.",

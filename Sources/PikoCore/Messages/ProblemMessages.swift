@@ -38,16 +38,8 @@ extension Message {
             fix: "Give all nodes the same `secret_file`, or close the port to that host.",
             texts: ["The node at {host} has other gossip keys than {node}"]),
         .problem(
-            .either, "access_open",
-            "Authentication or access rules are missing. This is critical if other nodes have rules.",
-            fix: "Give all nodes the same configuration, with `secret_file`.",
-            texts: [
-                "Agents need no token", "{node} allows all clients", "A server runs without its file {path}",
-            ]),
-        .problem(
-            .warning, "endpoint_public", "Any client can connect to a TCP or UDP endpoint, although no rule allows it.",
-            fix: "Set `secret_file`, or add an access rule for `everyone`.",
-            texts: ["TCP or UDP endpoints are public: {endpoints}"]),
+            .either, "access_open", "A node has no access rules, although its peers have some.",
+            fix: "Give all nodes the same configuration.", texts: ["{node} allows all clients"]),
         .problem(
             .either, "settings_differ",
             "Nodes differ in settings that must agree. After ten minutes, this is critical.",

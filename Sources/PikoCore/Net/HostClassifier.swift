@@ -11,6 +11,11 @@ public enum HostClassifier {
         host == "localhost" || NumericAddress(host)?.isLoopback ?? false
     }
 
+    /// A loopback address, `localhost`, or a name below it (RFC 6761 6.3).
+    public static func isLocalName(_ host: String) -> Bool {
+        isLoopback(host) || ".\(host.lowercased())".hasSuffix(".localhost")
+    }
+
     /// `localhost` or one of the two addresses that it resolves to.
     public static func isLocalhost(_ host: String) -> Bool {
         host == "localhost" || host == "127.0.0.1" || host == "::1"

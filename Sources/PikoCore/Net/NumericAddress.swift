@@ -112,18 +112,9 @@ extension NumericAddress {
     /// Whether it is an IPv4 address of a private network (RFC 1918) or of a carrier's NAT (RFC 6598).
     public var isPrivate: Bool { isIn(Self.privateBlocks) }
 
-    /// Whether it is reachable from the internet.
-    public var isPublic: Bool {
-        isIPv4 ? !isLoopback && !isLinkLocal && !isPrivate && !isIn(Self.documentationBlocks) : high >> 61 == 1
-    }
-
     private func isIn(_ blocks: [AddressBlock]) -> Bool { blocks.contains { $0.contains(self) } }
 
     private static let privateBlocks = ["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10"]
-        .compactMap { AddressBlock($0) }
-
-    /// RFC 5737.
-    private static let documentationBlocks = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"]
         .compactMap { AddressBlock($0) }
 }
 

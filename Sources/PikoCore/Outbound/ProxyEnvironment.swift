@@ -14,7 +14,9 @@ public struct ProxyEnvironment {
     /// - Throws: if the variable does not contain a valid proxy.
     public func proxy(for url: ConfiguredURL) throws(ConfigurationError) -> OutboundProxy? {
         let specific = variable(url.scheme == .https ? "HTTPS_PROXY" : "HTTP_PROXY")
-        guard let (name, value) = specific ?? variable("ALL_PROXY"), !Self.isLocal(url.host) else { return nil }
+        guard let (name, value) = specific ?? variable("ALL_PROXY"), !HostClassifier.isLocalName(url.host) else {
+            return nil
+        }
         if let (_, list) = variable("NO_PROXY"), ProxyExemptions(list).cover(host: url.host, port: url.port) {
             return nil
         }
@@ -31,23 +33,12 @@ public struct ProxyEnvironment {
         }
         return nil
     }
-
-    private static func isLocal(_ host: String) -> Bool {
-        ".\(host.lowercased())".hasSuffix(".localhost") || NumericAddress(host)?.isLoopback ?? false
-    }
 }
 
-extension AgentConfiguration {
+extension ServerConnectionSettings {
     /// Sets the proxy from the environment if `connect.proxy_url` is not configured.
     public mutating func takeProxy(from environment: ProxyEnvironment) throws(ConfigurationError) {
-        if connect.proxyURL == nil { connect.proxyURL = try environment.proxy(for: connect.url) }
-    }
-}
-
-extension ForwardConfiguration {
-    /// Sets the proxy from the environment if `connect.proxy_url` is not configured.
-    public mutating func takeProxy(from environment: ProxyEnvironment) throws(ConfigurationError) {
-        if connect.proxyURL == nil { connect.proxyURL = try environment.proxy(for: connect.url) }
+        if proxyURL == nil { proxyURL = try environment.proxy(for: url) }
     }
 }
 

@@ -54,12 +54,6 @@ public struct ProblemReport: Codable, Equatable, Sendable {
         public static let missingWorkloadKeys = Self(rawValue: "workload keys")
         /// Detail: the error of the SSO provider.
         public static let providerFails = Self(rawValue: "sso")
-        /// Detail: the TCP and UDP endpoints that are public by default.
-        public static let publicEndpoints = Self(rawValue: "public")
-        /// Agents need no token.
-        public static let openUpstreamPort = Self(rawValue: "open upstream")
-        /// Subject: the file of `piko server init`.
-        public static let unusedFile = Self(rawValue: "unused file")
         /// Subject: the endpoint, the agent's process and its name, one per line. Detail: the reason.
         public static let unhealthyService = Self(rawValue: "ill")
         /// Subject: the enrolment key's name. Detail: its expiry in seconds since 1970.

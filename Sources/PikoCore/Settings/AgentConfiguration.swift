@@ -212,6 +212,7 @@ public struct AgentConnectConfiguration: ServerConnectionSettings, Equatable, Se
     /// environment.
     public var proxyURL: OutboundProxy?
     public var congestionControl: String = ""
+    public var insecure = false
     public var tls = ClientTLSConfiguration()
 
     public init() {}

@@ -20,6 +20,11 @@ public struct ConfigurationError: Error, Equatable, Sendable, CustomStringConver
         Self("\(name): expected \(expected), got \(quoted(value))", line: line)
     }
 
+    /// The error of the safety rule: what could happen, the safe step, and last the way out.
+    package static func unsafe(_ key: String, risk: String, step: String, wayOut: String = "--insecure") -> Self {
+        Self("\(key): \(risk). \(step). To allow it: \(wayOut)")
+    }
+
     /// Longer values are shortened to this many characters.
     package static let longestValue = 60
 

@@ -33,6 +33,12 @@ extension ServerConfiguration {
         }
         if let address { defaults.proxy.bindAddr = HostPort(port: address.port) }
 
+        // Agents have the HTTPS port, so the plain one would only take tokens in clear. Datagrams are encrypted.
+        if takesAgentsAtProxyPort, speaksTLS, !upstream.tls.isEnabled, !insecure {
+            defaults.upstream.bindAddr.host = "localhost"
+            defaults.upstream.separateDatagramAddr = upstream.bindAddr
+        }
+
         // A single node needs no remote admin port, and admin tokens must not cross a network unencrypted.
         let gossip = cluster.gossipAddress.host
         if cluster.join.isEmpty, HostClassifier.isLoopback(gossip) {

@@ -48,6 +48,7 @@ public struct ForwardConnectConfiguration: ServerConnectionSettings, Equatable, 
     /// The proxy to reach the server through, as in AgentConnectConfiguration.
     public var proxyURL: OutboundProxy?
     public var congestionControl: String = ""
+    public var insecure = false
     public var tls = ClientTLSConfiguration()
 
     public init() {}

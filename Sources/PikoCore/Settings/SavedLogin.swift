@@ -97,7 +97,9 @@ public protocol ServerConnectionSettings {
     /// The keys that a token may name, if the first token has named the server (`PinnedServer`).
     var tokenPins: KeyPins? { get set }
     var headers: ConnectHeaders { get }
-    var proxyURL: OutboundProxy? { get }
+    var proxyURL: OutboundProxy? { get set }
+    /// The top-level key `insecure`.
+    var insecure: Bool { get }
     /// TCP's algorithm for the sockets to the server, such as `bbr`. Empty: the system's.
     var congestionControl: String { get }
     var tls: ClientTLSConfiguration { get set }

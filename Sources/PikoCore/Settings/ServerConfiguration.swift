@@ -8,8 +8,6 @@ public struct ServerConfiguration: Equatable, Sendable {
     public var domain = ""
     /// The public URL of a server that agents and clients verify by its key. Other defaults follow from it, too.
     public var address: ConfiguredURL?
-    /// The file of `piko server init`, if the server was started without any file. No key sets it.
-    public var unusedFile: String?
     /// The file from which the keys of all ports are derived (SecretFileContents). Empty: none.
     public var secretFile = ""
     public var proxy = ProxyConfiguration()
@@ -76,6 +74,10 @@ public struct NotifyConfiguration: Equatable, Sendable {
 /// `upstream.*`: the port for agents.
 public struct UpstreamConfiguration: Equatable, Sendable {
     public var bindAddr = HostPort(port: 8001)
+    /// No key sets it: it is `bindAddr` without the default that keeps TCP on loopback.
+    var separateDatagramAddr: HostPort?
+    /// The address of the UDP port.
+    public var datagramAddr: HostPort { separateDatagramAddr ?? bindAddr }
     public var advertiseAddr: HostPort?
     public var auth = AuthConfiguration()
     public var tls = ServerTLSConfiguration()

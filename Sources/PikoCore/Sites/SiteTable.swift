@@ -29,8 +29,10 @@ public struct SiteTable: Sendable {
     private var parts = PathRouteTable()
     private var hosts: CustomDomains?
     private var access: AccessRules?
-    /// `proxy.domains`; nil: all host names are accepted.
+    /// `proxy.domains`; nil if it is empty.
     private var domains: ServedHosts?
+    /// nil: all host names are accepted.
+    private var accepted: ServedHosts?
     /// The domains at which users log in, and below which endpoints have their host names.
     private var homes: [LoginHostClassifier] = []
     private var hasLogin = false
@@ -98,6 +100,7 @@ public struct SiteTable: Sendable {
         let domains = configuration.proxy.domains
         self.hosts = CustomDomains(hosts, domains: domains)
         self.domains = domains.isEmpty ? nil : ServedHosts(domains)
+        accepted = configuration.isProxyPortLocalOnly ? ServedHosts(["localhost"] + domains) : self.domains
 
         parts.setRestrictedRoutes(from: configuration.access)
         access = AccessRules(forClientsOf: configuration)
@@ -121,7 +124,7 @@ public struct SiteTable: Sendable {
         let configured = hosts?.endpoint(of: host)
         // A server with `address` is also reached by its other IP addresses, as in its own network.
         let isAddress: Bool = address != nil && (host == address?.host || value?.endpoint == nil)
-        let isForeign = configured == nil && !isAddress && names.host.map { domains?.contains($0) == false } ?? false
+        let isForeign = configured == nil && !isAddress && names.host.map { accepted?.contains($0) } == false
         let isBareDomain = configured == nil && (isAddress || domains?.isBareName(host) == true)
 
         var label: String?

@@ -201,12 +201,6 @@ final class ProblemMonitor {
         own.isAway = host.isServing ? nil : true
         own.certificates = node.expiringCertificates(now: own.time)
         own.reports = host.reports.current
-        if configuration.hasOpenUpstreamPort {
-            own.reports.append(.init(.openUpstreamPort, subject: "", detail: "", since: started))
-        }
-        if let file = configuration.unusedFile {
-            own.reports.append(.init(.unusedFile, subject: file, detail: "", since: started))
-        }
         own.notifies = !configuration.notify.url.isEmpty
         addFingerprints(of: configuration, to: &own)
     }

@@ -60,3 +60,7 @@ public enum ThisMachine {
 
     public static func groupID(named name: String) -> UInt32? { UInt32(exactly: cuv_machine_group_id(name)) }
 }
+
+extension LocalMachine {
+    public static var current: LocalMachine { LocalMachine { ThisMachine.addresses.map(\.host) } }
+}

@@ -10,6 +10,13 @@ public enum ThisProcess {
         FileSystem.exists("/.dockerenv") || FileSystem.exists("/run/.containerenv")
         || Environment["KUBERNETES_SERVICE_HOST"] != nil
 
+    /// Whether a container runs this process: as process 1, below an init program, or beside a pod's pause process.
+    public static var isEntryPoint: Bool {
+        guard id != 1, parentID <= 1 else { return id == 1 }
+        let names = parentID == 0 ? ["pause"] : ["tini", "docker-init", "podman-init", "catatonit", "dumb-init"]
+        return RunningProcess(id: 1).name.map(names.contains) ?? false
+    }
+
     public static var id: Int { Int(cuv_process_id()) }
     public static var parentID: Int { Int(cuv_process_parent_id()) }
 

@@ -26,7 +26,6 @@ public enum LogEvent: String, Sendable {
     case tunnelMissing = "a tunnel is missing"
     case serverNotReached = "server not reached"
     case endpointNotReached = "endpoint not reached"
-    case endpointPublic = "endpoint is public"
     case shared = "endpoint is shared"
 
     // The audit log of an agent

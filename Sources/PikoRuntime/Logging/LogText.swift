@@ -78,7 +78,6 @@ struct LogText: Sendable {
         case .connectionResumed: "a connection to \(name) continues"
         case .nodeNotReached:
             yellow("cannot reach node \(fields["node_id"] ?? "") at \(Self.address(fields)): \(error)") + hint(fields)
-        case .endpointPublic: yellow("\(name) is public: clients need no token") + hint(fields)
         case .shared:
             yellow("another agent\(Self.with(fields)) also serves \(name), so they share the requests")
         case .serviceSpeaksTLS: yellow("the service speaks TLS: \(fields["hint"] ?? "")")

@@ -54,7 +54,9 @@ final class LocalNode {
         _ number: Int, _ ports: LocalNodePorts, _ seeds: [SocketAddress], _ configuration: TestClusterConfiguration
     ) -> [String] {
         var arguments = [
-            "server", "--cluster.node-id=\(id(number))", "--proxy.bind-addr=\(ports.proxy.address)",
+            // Without the empty path, a node would read the file of this machine's real server.
+            "server", "--config.path=", "--insecure=\(configuration.insecure)",
+            "--cluster.node-id=\(id(number))", "--proxy.bind-addr=\(ports.proxy.address)",
             "--upstream.bind-addr=\(ports.upstream.address)",
             "--admin.bind-addr=\(ports.admin.address)", "--cluster.gossip.bind-addr=\(ports.gossip.address)",
             "--engine.loops=\(configuration.engine.loops)", "--log.level=\(configuration.log.level.name)",

@@ -89,7 +89,7 @@ private final class Port {
             policies.value = Policies()
             policies.value?.list = [
                 AccessPolicy(configuration, check: check, gate: gate, authenticator: authenticator, log: .quiet),
-                TokenRemovalPolicy(gate, authenticator: authenticator),
+                TokenRemovalPolicy(configuration, gate: gate, tokens: tokens, authenticator: authenticator)!,
             ]
         }
     }

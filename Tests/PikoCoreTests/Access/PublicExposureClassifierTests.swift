@@ -6,12 +6,10 @@ import Testing
 @testable import PikoCore
 
 struct ExposureTests {
-    private func kind(_ service: ServiceProtocol = .tcp, _ change: (inout ServerConfiguration) -> Void)
-        -> PublicExposureClassifier.ExposureReason?
-    {
+    private func kind(_ service: ServiceProtocol = .tcp, _ change: (inout ServerConfiguration) -> Void) -> Bool {
         var server = ServerConfiguration()
         change(&server)
-        return PublicExposureClassifier(server).exposureReason(of: "db", service: service)
+        return PublicExposureClassifier(server).isPublic("db", service: service)
     }
 
     private func rules(_ allow: String, networks: [String] = []) -> [AccessRule] {
@@ -24,12 +22,12 @@ struct ExposureTests {
 
     @Test("exposure: a token, a client certificate or an IP allowlist makes an endpoint private")
     func protections() {
-        let kinds: [PublicExposureClassifier.ExposureReason?] = [
+        let kinds: [Bool] = [
             kind { _ in }, kind { $0.access = rules("everyone") }, kind(.http) { _ in },
             kind { $0.proxy.auth.hmacSecretKey = "key" }, kind { $0.proxy.tls.clientCAs = "ca.pem" },
             kind { $0.access = rules("everyone", networks: ["10.0.0.0/8"]) },
         ]
-        #expect(kinds == [.unprotected, .intended, nil, nil, nil, nil])
+        #expect(kinds == [true, true, false, false, false, false])
     }
 
     @Test("exposure: a server on loopback is exempt unless it has an ingress")
@@ -44,27 +42,27 @@ struct ExposureTests {
                 change(&server)
             }
         }
-        #expect(kinds == [nil, .unprotected, .unprotected, .unprotected])
+        #expect(kinds == [false, true, true, true])
     }
 
-    @Test("exposure: a public port is intended, and passes a rule for tokens only with secret_file")
+    @Test("exposure: a public port passes a rule for tokens only with secret_file")
     func ports() {
         var server = ServerConfiguration()
         server.ports = [PublicPort()]
         server.ports[0].endpointID = "db"
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .tcp) == .intended)
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .udp) == .unprotected)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .tcp) == true)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .udp) == true)
         #expect(
-            PublicExposureClassifier(server).exposureReason(of: "db", offers: []) == .intended, "while it is offline")
-        #expect(PublicExposureClassifier(server).exposureReason(of: "other", offers: []) == nil)
+            PublicExposureClassifier(server).isPublic("db", offers: []) == true, "while it is offline")
+        #expect(PublicExposureClassifier(server).isPublic("other", offers: []) == false)
 
         server.access = rules("token")
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .tcp) == nil)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .tcp) == false)
         server.secretFile = "secret"
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .tcp) == .intended)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .tcp) == true)
         server.access[0].endpoints = ["db"]
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .tcp) == nil)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .tcp) == false)
         server.access = rules("group:dba")
-        #expect(PublicExposureClassifier(server).exposureReason(of: "db", service: .tcp) == nil)
+        #expect(PublicExposureClassifier(server).isPublic("db", service: .tcp) == false)
     }
 }

@@ -58,7 +58,7 @@ import Testing
             ("loopback", "127.0.0.0 127.255.255.255 ::1 ::ffff:127.0.0.1"),
             ("link-local", "169.254.0.0 169.254.255.255 fe80::1%eth0"),
             ("private", "10.0.0.0 172.16.0.0 172.31.255.255 192.168.0.1 100.64.0.0 100.127.255.255"),
-            ("public", "11.0.0.0 128.0.0.0 172.15.255.255 172.32.0.0 100.128.0.0 169.255.0.0 2000:: 3fff::"),
+            ("", "11.0.0.0 128.0.0.0 172.15.255.255 172.32.0.0 100.128.0.0 169.255.0.0 2000:: 3fff::"),
             ("", "192.0.2.1 198.51.100.1 203.0.113.1 :: fd00::1 4000::"),
         ])
     func kinds(kind: String, texts: String) throws {
@@ -66,7 +66,6 @@ import Testing
             let address = try #require(NumericAddress(ignoringZone: text))
             let kinds = [
                 "loopback": address.isLoopback, "link-local": address.isLinkLocal, "private": address.isPrivate,
-                "public": address.isPublic,
             ]
             #expect(kinds.filter(\.value).keys.joined() == kind, "\(text)")
         }

@@ -91,7 +91,7 @@ struct EchoClient {
 func call(port: Int) async throws {
     let transport = try HTTP2ClientTransport.Posix(
         target: .ipv4(address: "127.0.0.1", port: port), transportSecurity: .plaintext,
-        config: .defaults { $0.http2.authority = "my-grpc.example.com" })  // the first label names the endpoint
+        config: .defaults { $0.http2.authority = "my-grpc.localhost" })  // the first label names the endpoint
     try await withGRPCClient(transport: transport) { client in
         let echo = EchoClient(client: client)
         print("Repeat:", try await echo.call("Repeat", "a", limit: 3))

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Serves a website on the endpoint "my-website", straight from the tunnel: no port is opened. Try it with
-//     curl -H "Host: my-website.example.com" http://localhost:8000/hello/world
+//     curl http://my-website.localhost:8000/hello/world
 
 import Foundation
 import Hummingbird

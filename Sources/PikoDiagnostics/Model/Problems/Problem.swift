@@ -17,7 +17,6 @@ struct Problem: Equatable, Sendable {
         case addressWrong = "address_wrong"
         case gossipKeysDiffer = "gossip_keys_differ"
         case accessOpen = "access_open"
-        case endpointPublic = "endpoint_public"
         case settingsDiffer = "settings_differ"
         case certificateEnds = "certificate_ends"
         case diskFull = "disk_full"
@@ -114,7 +113,7 @@ struct Problem: Equatable, Sendable {
         switch kind {
         case .agentGone, .agentRestarts, .agentOutage, .agentFails, .tunnelsCut, .serviceUnhealthy, .noAgents: false
         case .requestsFail, .requestsUnanswered, .requestsRefused, .callerFails: false
-        case .tokenEnds, .endpointPublic, .deviceRefused: false
+        case .tokenEnds, .deviceRefused: false
         default: true
         }
     }

@@ -274,30 +274,9 @@ extension ClusterProblemList {
         return problem
     }
 
-    /// Problems with the authentication of agents and devices, and endpoints that are public.
+    /// Problems with the authentication of devices.
     private static func makeAccessControlProblem(from report: ProblemReport) -> Problem? {
         switch report.cause {
-        case .openUpstreamPort:
-            var problem = Problem(.accessOpen, subject: "upstream.auth", level: .warning, what: "Agents need no token.")
-            problem.why = "Any host that reaches the upstream port can serve any endpoint and receive its requests."
-            problem.advice = "Set secret_file, or a key of its own in upstream.auth, and give each agent a token."
-            return problem
-        case .unusedFile:
-            var problem = Problem(
-                .accessOpen, subject: report.subject, level: .warning,
-                what: "A server runs without its file \(report.subject).")
-            problem.why = "It was started without --config.path, so the file's secret and access rules do not apply."
-            problem.advice = "Stop it, and start the systemd service piko-server, or run:"
-            problem.command = "piko server --config.path \(UntrustedText.escaped(report.subject, for: .command))"
-            return problem
-        case .publicEndpoints:
-            var problem = Problem(
-                .endpointPublic, subject: "", level: .warning,
-                what: "TCP or UDP endpoints are public: \(report.detail).")
-            problem.why = "Any host that reaches the proxy port can connect to them, with any token or none."
-            problem.advice =
-                "Set secret_file, and give clients tokens. If this is intended, add an access rule for everyone."
-            return problem
         case .missingDeviceID:
             var problem = Problem(
                 .deviceRefused, subject: "", level: .critical, what: "Devices without persistent storage are refused.")
