@@ -41,7 +41,7 @@ extension AgentInstall {
 
         try service.install(serving: agent.listeners[0].endpointID, from: inPlace == nil ? .file : .inPlace) { copy in
             let given = loaded.settings + source.settings
-            let inherited = service.inheritedSettings(beside: given, of: agent, origin: .file)
+            let inherited = try service.inheritedSettings(beside: given, of: agent, origin: .file)
             if inPlace == nil {
                 try service.checkConnectionSettingsAreKept(in: given + inherited, dropsPin: loaded.dropsSavedPin)
                 try service.checkRestrictionsAreKept(in: source.root.listeners)

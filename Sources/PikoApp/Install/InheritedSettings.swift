@@ -7,12 +7,15 @@ import PikoClient
 import PikoConfig
 import PikoCore
 import PikoEngine
+import PikoRuntime
 
 extension InstalledService {
     /// Returns the settings that a newly installed agent inherits from the environment or from its previous
     /// installation. The settings of listeners are not included.
-    func inheritedSettings(beside given: [FlagSetting], of agent: AgentConfiguration, origin: Origin) -> [FlagSetting] {
-        var settings = inheritedSettings(beside: given, proxy: agent.connect.proxyURL, origin: origin)
+    func inheritedSettings(beside given: [FlagSetting], of agent: AgentConfiguration, origin: Origin) throws
+        -> [FlagSetting]
+    {
+        var settings = try inheritedSettings(beside: given, connect: agent.connect, origin: origin)
         if writesFiles, agent.connect.deviceID.isEmpty, let deviceID {
             settings.append(FlagSetting("connect.device_id", deviceID))
         }
@@ -28,13 +31,21 @@ extension InstalledService {
     }
 
     /// Returns the outbound proxy if the flags lack one, from the environment or else from the installed file.
-    /// - Parameter proxy: the outbound proxy of the flags or of the environment.
-    func inheritedSettings(beside flags: [FlagSetting], proxy: OutboundProxy?, origin: Origin = .flags) -> [FlagSetting]
+    /// - Parameter connect: with the outbound proxy of the flags or of the environment.
+    /// - Throws: if the installed proxy would get a token in clear.
+    func inheritedSettings(beside flags: [FlagSetting], connect: some ServerConnectionSettings, origin: Origin = .flags)
+        throws -> [FlagSetting]
     {
+        let proxy: OutboundProxy? = connect.proxyURL
         let path: String = "connect.proxy_url"
         let installed: String = origin == .flags ? storedText(at: path) : ""
         guard !flags.contains(where: { $0.path == path }), proxy != nil || !installed.isEmpty else { return [] }
-        if proxy == nil { print("kept \(path) of the installed service") }
+        if proxy == nil {
+            var kept = connect
+            kept.proxyURL = OutboundProxy(installed)
+            try kept.checkSafety(on: .current)
+            print("kept \(path) of the installed service")
+        }
         return [FlagSetting(path, proxy?.text ?? installed)]
     }
 

@@ -54,7 +54,7 @@ struct AgentInstall: KeyedCommand {
         try service.completeTrust(of: &loaded, at: \.configuration.connect)
         var agent = loaded.configuration.configuration
         try agent.connect.resolveRoute()
-        let inherited = service.inheritedSettings(beside: loaded.settings, of: agent, origin: .flags)
+        let inherited = try service.inheritedSettings(beside: loaded.settings, of: agent, origin: .flags)
         let settings: [FlagSetting] = loaded.settings + inherited
         try service.install(serving: listener.endpointID) { copy in
             let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
@@ -117,7 +117,7 @@ struct ForwardInstall: KeyedCommand {
         let (port, connect) = (loaded.configuration.ports[0], loaded.configuration.connect)
         let service = InstalledService(role: "forward", name: port.endpointID)
         try service.completeTrust(of: &loaded, at: \.connect)
-        let settings = loaded.settings + service.inheritedSettings(beside: loaded.settings, proxy: connect.proxyURL)
+        let settings = try loaded.settings + service.inheritedSettings(beside: loaded.settings, connect: connect)
         try service.install { copy in
             service.printDroppedSettings(beside: settings)
             let own = YAMLNode.mapping(settings.filter { $0.path == "to" })

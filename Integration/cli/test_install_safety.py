@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: MIT
+# `install` refuses what its service could not start with, and hands `insecure` on to the service.
+
+import pytest
+from harness.piko import has_listener
+from harness.ports import free_port
+from harness.systemd import Machine
+from harness.tokens import token
+from harness.usage import eventually
+
+pytestmark = [
+    pytest.mark.linux("needs systemd"),
+    pytest.mark.namespaces,
+    pytest.mark.plain("the service has only the flags of the test"),
+    pytest.mark.tokenless("the tests make their own tokens"),
+]
+
+# The machine has no resolver, so nothing dials these names.
+CONNECT = ["--connect.url", "http://piko.invalid:8001", "--connect.token-file", "token"]
+COMMANDS = {
+    "agent": ["agent", "install", "http", "web", "3000", *CONNECT],
+    "file": ["agent", "install", "--config.path", "agent.yaml"],
+    "forward": ["forward", "install", "{port}", "web", *CONNECT],
+    "server": ["server", "install", "--proxy.bind-addr", ":{port}"],
+}
+
+
+@pytest.fixture
+def machine(tmp_path):
+    (tmp_path / "token").write_text(token())
+    (tmp_path / "agent.yaml").write_text(
+        f"connect: {{url: '{CONNECT[1]}', token_file: token}}\nlisteners: [{{endpoint_id: web, addr: 3000}}]\n")
+    machine = Machine(tmp_path)
+    yield machine
+    machine.stop()
+
+
+@pytest.mark.parametrize("permission", ["flag", "variable"])
+@pytest.mark.parametrize("kind", COMMANDS)
+def test_unsafe_settings_are_installed_only_with_insecure(machine, kind: str, permission: str) -> None:
+    port = free_port()
+    words = [word.format(port=port) for word in COMMANDS[kind]]
+    refused = machine.piko(*words)
+    assert (refused.returncode, refused.stdout) == (1, "") and refused.stderr.endswith("--insecure\n"), refused
+    assert not machine.files.exists()
+
+    done = machine.piko(*words, "--insecure") if permission == "flag" else machine.piko(*words, PIKO_INSECURE="1")
+    [file] = machine.files.glob("*.yaml")
+    start = ["server"] if kind == "server" else [words[0], "start"]
+    # From another user namespace, the check would take the service's port for that of another program.
+    machine.stop()
+    eventually(lambda: not has_listener(port))
+    checked = machine.piko(*start, "--config.path", f"/etc/piko/{file.name}", "--config.check-start")
+    assert checked.returncode == 0 and "insecure: true" in file.read_text(), (done, checked)
+
+
+@pytest.mark.parametrize("kind", ["agent", "forward"])
+def test_a_kept_proxy_of_another_machine_gets_no_token_in_clear(machine, kind: str) -> None:
+    words = [word.format(port=free_port()) for word in COMMANDS[kind][:-4]] + ["--connect.url", f"http://localhost:{free_port()}"]
+    machine.piko(*words, "--connect.proxy-url", "http://proxy.invalid:3128")
+    [file] = machine.files.glob("*.yaml")
+    before = file.read_text()
+    refused = machine.piko(*words, "--connect.token-file", "token")
+    assert refused.returncode == 1 and refused.stderr.endswith("--insecure\n") and file.read_text() == before, refused
