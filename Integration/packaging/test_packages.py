@@ -416,7 +416,7 @@ def test_an_operator_keeps_the_tunnel_through_which_the_agent_is_upgraded(machin
     for _ in range(2):
         old = eventually(agent, 60)
         machine.sh("echo 'log: {levle: debug}' >> /etc/piko/agent-box.yaml")
-        assert "piko-agent@box.service could not start" in machine.sh(upgrade, fails=True)
+        assert "piko-agent@box.service could not start" in machine.sh(upgrade.removesuffix(" ./late.deb"), fails=True)
         machine.sh("sed -i /levle/d /etc/piko/agent-box.yaml")
 
         wrong = f"{ssh} piko agent install tcp box 22 --connect.token-file client.token"
@@ -449,7 +449,8 @@ def test_a_move_through_the_tunnel_replaces_the_token_after_the_previous_agent_h
 
 DROP_IN = """
 sh dist/install.sh
-echo 'grace_period: ${GRACE}' > /etc/piko/server.yaml
+piko server init
+echo 'grace_period: ${GRACE}' >> /etc/piko/server.yaml
 mkdir -p /etc/systemd/system/piko-server.service.d
 printf '[Service]\\nEnvironment=GRACE=2s\\nExecStart=\\nExecStart=%s\\n' \\
     'piko server --config.path /etc/piko/server.yaml --config.expand-env' > /etc/systemd/system/piko-server.service.d/own.conf

@@ -19,7 +19,7 @@ cd /etc/piko
 echo a.b.c > token
 connect='connect: {url: "http://192.0.2.1:8001", token_file: /etc/piko/token}'
 printf '%s\nlisteners: [{endpoint_id: web, addr: 3000}]\n' "$connect" > agent-web.yaml
-printf '%s\nports: [{endpoint_id: db, addr: "unix:/run/piko-forward-db/db.sock"}]\n' "$connect" > forward-db.yaml
+printf '%s\nports: [{endpoint_id: db, addr: "unix:/run/piko-forward-db/db.sock"}, {endpoint_id: db, addr: 543}]\n' "$connect" > forward-db.yaml
 echo 'proxy: {bind_addr: ":8000"}' > server.yaml
 cp agent-web.yaml agent-later.yaml
 cp agent-web.yaml agent-unused.yaml
