@@ -115,6 +115,19 @@ def test_a_plain_server_reads_the_file_of_init_but_a_test_cluster_does_not(place
     cluster.checked = True
 
 
+def test_keys_in_flags_do_not_merge_with_the_file_of_init_unasked(piko, tmp_path):
+    env, file = {"XDG_CONFIG_HOME": str(tmp_path)}, tmp_path / "piko/server.yaml"
+    assert piko.run("server", "init", file.parent).child.returncode == 0
+    check = ["server", "--config.check", "--proxy.auth.hmac-secret-key", SECRET]
+    assert refusal(piko, *check, env=env).startswith(f"piko: --config.path: expected {file} to add --proxy.auth.")
+    assert piko.run(*check, "--config.path", file, env=env).child.returncode == 0
+
+
+def test_status_sends_no_token_to_another_machine_that_the_local_file_names(place, piko, tmp_path):
+    assert piko.run("server", "init", tmp_path / "piko", "--admin.bind-addr", "10.77.0.10:8002").child.returncode == 0
+    assert "unencrypted" in refusal(piko, "server", "status", env={"XDG_CONFIG_HOME": str(tmp_path)})
+
+
 def test_a_file_of_init_that_cannot_be_read_is_an_error(piko, tmp_path):
     (tmp_path / "piko").mkdir()
     (tmp_path / "piko/server.yaml").symlink_to("on a volume that is not mounted")
@@ -183,7 +196,7 @@ def test_a_token_goes_to_another_machine_in_clear_only_with_insecure(place, piko
     words = command(name, "http://10.77.0.10:8000", tmp_path)
     with place.within(0, lambda: socket.create_server(("", 8000))) as other:
         error = refusal(piko, *words, env=env)
-        assert error.endswith("to http://10.77.0.10:8000 unencrypted. Use an https:// URL. To allow it: --insecure\n")
+        assert "to http://10.77.0.10:8000 unencrypted. " in error and error.endswith(". To allow it: --insecure\n")
         other.setblocking(False)
         with pytest.raises(BlockingIOError):
             other.accept()

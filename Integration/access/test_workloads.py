@@ -299,6 +299,7 @@ def test_the_check_warns_of_a_subject_that_the_next_owner_of_a_name_gets(piko, t
     assert (status, "use ids" in log) == (0, warns), log
 
 
+@pytest.mark.insecure
 @pytest.mark.parametrize("audience", [{}, {"audience": AUDIENCE}])
 def test_the_check_warns_of_a_key_set_without_an_audience(piko, tmp_path, platform, audience):
     status, log = check(piko, tmp_path, proxy={"auth": {"jwks": {"endpoint": f"{platform.url}/keys"}, **audience}})

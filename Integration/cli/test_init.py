@@ -163,7 +163,7 @@ def test_elsewhere_the_token_comes_from_a_variable_or_a_pipe(piko, run):
 @pytest.mark.namespaces
 @pytest.mark.parametrize("start", ['exec "$@"', '"$@" & wait'], ids=["as process 1", "below an init process"])
 def test_commands_find_the_server_of_their_container(tmp_path, file, authority, start):
-    config = file("secret_file: $SECRET_PATH\nadmin: {bind_addr: ':9002'}\n")
+    config = file("secret_file: $SECRET_PATH\nstate_dir: state\nadmin: {bind_addr: ':9002'}\n")
     server = [binary(), "server", "--engine.loops=1", "--config.path", config, "--config.expand-env"]
     server += authority.identity("DNS:piko.example.com").flags("admin.tls")
     script = f"""

@@ -98,7 +98,7 @@ def test_an_agent_that_has_returned_is_not_offline_while_gossip_is_late(tmp_path
 
 def test_a_peer_gets_a_token_that_only_reads_for_a_minute(tmp_path):
     cluster = ScaleCluster(binary(), tmp_path, 1)
-    cluster.gossip_keys = []  # with keys, nodes use TLS
+    cluster.gossip = {}  # with keys, nodes use TLS
     with cluster, socket.create_server((NODES, 9000)) as tap:
         node = cluster.nodes[0]
         cluster.flags = ["--admin.advertise-addr", f"{NODES}:9000"]

@@ -284,4 +284,4 @@ def test_a_point_that_may_separate_thousands_is_logged_with_both_readings(piko, 
     assert piko.run("agent", "start", "--config.path", limited.file, "--config.check").child.returncode == 0
     for limit in ("16.000 kbit/s", "1.5Mbit", "0.500Mbit", "16000kbit", "2.048 Mbit"):
         limited.change(limit)
-    assert readings()[1:] == [("2048kbit/s", "2048Mbit/s")]
+    assert eventually(lambda: readings()[1:]) == [("2048kbit/s", "2048Mbit/s")]

@@ -100,7 +100,7 @@ class ScaleNode:
             "proxy": {**bind(PROXY), "access_log": {"disable": True}},
             "upstream": {**bind(UPSTREAM), "auth": {"hmac_secret_key": cluster.agent_secret}},
             "admin": {**bind(ADMIN), "auth": {"hmac_secret_key": cluster.admin_secret}},
-            "cluster": {"node_id": self.id, "join": seeds, "gossip": {**bind(GOSSIP), "keys": cluster.gossip_keys}},
+            "cluster": {"node_id": self.id, "join": seeds, "gossip": bind(GOSSIP) | cluster.gossip},
             "engine": {"loops": 2},
             "state_dir": str(self.folder / "state"),
         }
@@ -210,7 +210,7 @@ class ScaleCluster:
         self.size = size
         self.flags = flags
         self.agent_secret, self.admin_secret = (secrets.token_hex(32) for _ in range(2))
-        self.gossip_keys = [secrets.token_hex(32)]
+        self.gossip = {"keys": [secrets.token_hex(32)]}
         self.agents = StandIns(self.agent_secret, lost_timeout)
         self.nodes: list[ScaleNode] = []
         self._started: list[ScaleNode] = []

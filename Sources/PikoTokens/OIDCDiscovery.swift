@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: MIT
-// The rules of OpenID Connect Discovery 1.0 that single sign-on and workloads share. Pure, any thread.
+// The rules of OpenID Connect Discovery 1.0 that single sign-on and workloads share. Any thread.
 
 import PikoCore
+import PikoEngine
 
 package enum OIDCDiscovery {
     /// The URL of an issuer's metadata (section 4).
@@ -9,10 +10,13 @@ package enum OIDCDiscovery {
         "\(issuer.hasSuffix("/") ? issuer.dropLast() : issuer[...])/.well-known/openid-configuration"
     }
 
-    /// Parses a URL from an issuer's metadata. It cannot name a file, and an https issuer must name only https URLs.
-    package static func location(_ text: String, namedBy issuer: String) -> KeySetLocation? {
-        guard case .page(let url, let target)? = KeySetLocation(text),
-            url.scheme == .https || ConfiguredURL(issuer)?.scheme != .https
+    /// Parses a URL from an issuer's metadata. It cannot name a file, and must be as well protected as the issuer's.
+    package static func location(_ text: String, namedBy issuer: String, on machine: LocalMachine = .current)
+        -> KeySetLocation?
+    {
+        guard case .page(let url, let target)? = KeySetLocation(text), let issuer = ConfiguredURL(issuer),
+            url.scheme == .https || issuer.scheme != .https,
+            !machine.sendsInClear(to: url, via: nil) || machine.sendsInClear(to: issuer, via: nil)
         else { return nil }
         return .page(url, target: target)
     }

@@ -177,7 +177,7 @@ struct ConfigFlagTests {
         #expect(text.contains("  --proxy.bind-addr ADDRESS  (default: :8000)\n        Address for clients."))
         #expect(text.contains("  --proxy.access-log.disable  (default: false)\n"))
         #expect(text.contains("  --cluster.join LIST\n"))
-        #expect(!text.contains("tenants"))
+        #expect(!text.contains("--upstream.tenants"))
         for line in text.split(separator: "\n") { #expect(line.count <= 78) }
     }
 

@@ -38,7 +38,7 @@ import Testing
             "docs, wiki", "docs - wiki", "docs wiki", "-docs", "“docs”", "'docs'", "docs/a,wiki", "docs,wiki*",
             "docs.piko.example.com", "DOCS.piko.example.com.", "docs.piko.example.com:443/admin", "piko.example.com",
             "docs.piko.example.com*", "*.piko.example.com", "https://docs.example.com", "docs.localhost",
-            "www.shop.com", "ann.blogs.org/admin", "acme/db.corp:5432", "acme/10.0.0.0/8:22",
+            "www.shop.com", "ann.blogs.org/admin", "acme/db.corp:5432", "acme/10.0.0.0/8:22", "acme/db:5000-6000",
         ])
     func impossible(_ pattern: String) {
         #expect(error(rule(["web", pattern], "token"))?.hasPrefix("access[0].endpoints: expected ") == true)

@@ -92,6 +92,7 @@ struct SafetyRuleTests {
             { $0.insecure = true }, { $0.secretFile = "secret" }, { $0.proxy.auth.hmacSecretKey = Self.strong },
             { $0.admin.auth.hmacSecretKey = Self.strong }, { $0.upstream.tls.cert = "cert.pem" },
             { $0.cluster.join = ["peer"] }, { $0.proxy.trustedProxies = ["127.0.0.1"] },
+            { $0.hosts = [HostConfiguration()] },
         ]
         for (index, change) in changes.enumerated() {
             var server = ServerConfiguration()
@@ -153,7 +154,7 @@ struct SafetyRuleTests {
     func tokensInClear(url: String, proxy: String, isAllowed: Bool) throws {
         var connect = AgentConnectConfiguration()
         connect.url = try #require(ConfiguredURL(url))
-        connect.proxyURL = proxy.isEmpty ? nil : try #require(OutboundProxy(proxy))
+        connect.proxyURL = proxy.isEmpty ? nil : OutboundProxy(proxy)
         #expect(throws: Never.self, "without a token") { try connect.checkSafety(on: machine) }
 
         connect.tokenFile = "token"

@@ -28,6 +28,7 @@ final class NodeStage {
 
     private init(_ log: Log, _ configure: (inout ServerConfiguration) -> Void) throws {
         var configuration = ServerConfiguration()
+        configuration.proxy.domains = ["example", "b"]
         configuration.engine.loops = 1
         configuration.cluster.nodeID = "local"
         configuration.proxy.accessLog.disable = true

@@ -29,8 +29,8 @@ extension StatusConfiguration {
                 let hasSecret = !server.secretFile.isEmpty
                 if hasSecret || !file.path.isEmpty { useAdminPort(of: server.admin) }
                 if hasSecret, needsToken { signAdminToken(scope: scope, for: server.admin) }
-                // This machine's server listens there, even if its address is a name.
-                isOwnServer = file.path.isEmpty
+                // The rule resolves no names, but this machine's server can bind only a name of this machine.
+                isOwnServer = file.path.isEmpty && NumericAddress(ignoringZone: url.host) == nil
             } catch let error as ConfigurationError where file.path.isEmpty {
                 // This is not fatal yet: the admin port may need no token, or accept the user's login.
                 signingFailure = "cannot sign a token: \(error.message)"
@@ -39,7 +39,8 @@ extension StatusConfiguration {
         applySavedLoginIfNoToken()
 
         guard !insecure, !isOwnServer, !token.isEmpty || !tokenFile.isEmpty else { return }
-        try LocalMachine.current.checkTokenIsEncrypted(to: url, via: nil, key: "server.url")
+        try LocalMachine.current.checkTokenIsEncrypted(
+            to: url, via: nil, key: "server.url", step: "Run the command on a node, or set admin.tls and use https://")
     }
 
     /// Reads the token now, because a pipe can be read only once and a command may send several requests.

@@ -13,6 +13,8 @@ import PikoRuntime
 struct Loaded<Configuration> {
     var configuration: Configuration
     var file = FileOptions()
+    /// Whether the command reads a file that no flag names.
+    private(set) var readsDefaultFile: Bool = false
     /// The arguments that are not flags.
     var rest: [String] = []
     /// How many of them precede "--"; nil without it.
@@ -60,6 +62,7 @@ struct Loaded<Configuration> {
         if given.wantsVersion { throw CommandExit.text(CommandExit.version) }
         if let defaultFile {
             let path: String? = try given.values["config.path"]?.last ?? defaultFile()
+            loaded.readsDefaultFile = given.values["config.path"] == nil && path != nil
             given.values["config.path"] = path.flatMap { $0.isEmpty ? nil : [$0] }
         }
         try FlagReader(fileFlags).apply(given, to: &loaded)

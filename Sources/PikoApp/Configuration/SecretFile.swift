@@ -35,12 +35,23 @@ enum SecretFile {
 }
 
 extension Loaded<ServerConfiguration> {
-    /// Throws if the file of `piko server init` has lost its settings, as on a full disk. Its ports would be open.
-    func refuseEmptiedFile() throws {
-        let hasAuthenticationFlag = settings.map(\.path).contains {
+    private var authenticationFlag: String? {
+        settings.map(\.path).first {
             $0 == "secret_file" || $0.contains(".auth.") || $0.hasSuffix(".client_cas") || $0.hasPrefix("login.")
         }
-        guard !hasAuthenticationFlag, FileSystem.status(of: file.path)?.kind == .regular else { return }
+    }
+
+    /// Throws if the flags may describe another server than the file of `piko server init`, whose rules would open it.
+    func refuseAmbiguousFile() throws {
+        guard readsDefaultFile, let flag = authenticationFlag.map(SettingNameFormatter.flagName) else { return }
+        throw ConfigurationError(
+            "--config.path: expected \(ShownText.value(file.path)) to add \(flag) to that file, or \"\" for a server "
+                + "without it")
+    }
+
+    /// Throws if the file of `piko server init` has lost its settings, as on a full disk. Its ports would be open.
+    func refuseEmptiedFile() throws {
+        guard authenticationFlag == nil, FileSystem.status(of: file.path)?.kind == .regular else { return }
 
         let secret = (file.path.lastIndex(of: "/").map { String(file.path[...$0]) } ?? "") + "secret"
         guard FileSystem.status(of: secret)?.kind == .regular, YAMLFile.hasNoSettings(file.path) else { return }

@@ -34,6 +34,7 @@ enum StayingCommand {
         if loaded.file.checkStart { try checkStart(loaded.configuration, log) }
         try loaded.endIfOnlyChecked(log)
         loaded.warn(log)
+        if loaded.readsDefaultFile { log.info("configuration file found") { $0.add("path", loaded.file.path) } }
         if loaded.configuration[keyPath: insecure] {
             log.warn("insecure is set") { $0.add("hint", "to see what needs it, run --config.check --insecure=false") }
         }

@@ -125,7 +125,7 @@ private struct ServerInitWriter {
             if isService, XDGUserFolder.isRoot { try InstalledService.addUser() }
 
             // Other users cannot see the files, but this folder shows them that a server is set up.
-            if isService, server.stateDir.isEmpty { _ = XDGUserFolder.create(LocalServerLocator.systemStateFolder) }
+            if isSystemFolder { _ = XDGUserFolder.create(LocalServerLocator.systemStateFolder) }
 
             let keyLines: [String] = try key?.writeFiles() ?? []
             let hasSecret = InstalledService.exists(secretFile)
@@ -190,6 +190,10 @@ private struct ServerInitWriter {
                     : "Point \(names) to your load balancer, and its backend to port \(port).")
         }
 
+        if !server.takesAgentsAtProxyPort, !server.upstream.tls.isEnabled, server.ingressKey == nil {
+            lines.append("Agents and forwards on other machines need TLS. To get it, delete \(file),")
+            lines.append("and run init again with --address HOST or --domain DOMAIN. It keeps the secret.")
+        }
         if let address = server.address {
             lines.append("Open TCP port \(address.port) in firewalls. Back up \(folder): a new key needs new tokens.")
         }

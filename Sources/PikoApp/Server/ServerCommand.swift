@@ -84,6 +84,7 @@ struct ServerRun: KeyedCommand {
     ) throws -> Loaded<ServerConfiguration> {
         var loaded = try read(arguments, keys, help, for: purpose)
         _ = try loaded.arguments()
+        try loaded.refuseAmbiguousFile()
         try loaded.refuseEmptiedFile()
         try complete(&loaded, secrets: secrets)
         try loaded.configuration.loadPin()

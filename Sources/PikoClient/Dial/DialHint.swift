@@ -243,7 +243,9 @@ private struct DialHint {
         case .onlyNetwork: return "use 'piko forward --to HOST:PORT' or 'piko forward proxy'"
         case .notNetwork: return "leave --to out, or start 'piko agent network' for this endpoint"
         case .anonymous: return "ask the operator of the server to set proxy.auth, or a rule in access"
-        case .unknownHost: return "use a host name in \(connectURL) from the server's proxy.domains (default: domain)"
+        case .unknownHost:
+            return "use a host name in \(connectURL) from the server's proxy.domains (default: domain); "
+                + "a trial needs 'piko server init' to serve other machines"
         default: return nil
         }
     }

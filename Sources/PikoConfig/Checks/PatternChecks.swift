@@ -131,9 +131,11 @@ struct PatternChecker {
         pattern.hasSuffix("*") ? "\(pattern.dropLast())x" : pattern
     }
 
-    /// Whether a path has the form db.corp:5432 or 10.0.0.0/8:22.
+    /// Whether a path has the form db.corp:5432 or 10.0.0.0/8:5000-6000.
     private static func isNetworkTarget(_ path: String) -> Bool {
-        guard let colon = path.lastIndex(of: ":"), UInt16(path[colon...].dropFirst()) != nil else { return false }
+        guard let colon = path.lastIndex(of: ":") else { return false }
+        let ports: [Substring] = path[colon...].dropFirst().split(separator: "-", omittingEmptySubsequences: false)
+        guard ports.count <= 2, ports.allSatisfy({ UInt16($0) != nil }) else { return false }
         return path[..<colon].split(separator: "/").dropFirst().allSatisfy { UInt8($0) != nil }
     }
 

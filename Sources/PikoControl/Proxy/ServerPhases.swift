@@ -167,7 +167,9 @@ final class ServerPhases: RequestPhases {
     func explain(_ response: inout LocalResponse, of error: ProxyError, to client: ClientConnection) {
         response.advice = workloadHint(for: client, refusedFor: response.tokenFault ?? error.tokenFault)
         if error.kind == .unknownHost, server?.node.configuration.isProxyPortLocalOnly == true {
-            response.advice = "a port without authentication accepts only local host names, and proxy.domains"
+            response.advice =
+                "this port has no authentication: behind an ingress, run 'piko server init --domain DOMAIN'; "
+                + "if the name leads only to this machine, add it to proxy.domains"
         }
         guard client.request.hasHead, !client.isTCP || error.kind == .unknownHost else { return }
 

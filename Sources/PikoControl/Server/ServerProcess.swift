@@ -220,6 +220,9 @@ public final class ServerProcess {
             $0.add("admin_addr", configuration.admin.bindAddr.description)
             $0.add("gossip_addr", configuration.cluster.gossipAddress.description)
             $0.add("loops", node.loops.count)
+            if configuration.isProxyPortLocalOnly {
+                $0.add("hint", "clients need no token; to serve other machines, run 'piko server init'")
+            }
         }
         if live.current.lacksAgentSecret, let folder = configuration.stateFolder {
             log.write(.info, .tokenNeeded) {

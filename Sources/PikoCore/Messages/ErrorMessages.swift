@@ -64,7 +64,7 @@ extension Message {
         .response(
             421, "host not served",
             "`Host` matches none of the server's domains. A port without authentication accepts only local names.",
-            fix: "Add it to `proxy.domains` or `hosts`, or let the ingress keep `Host`."),
+            fix: "Set up authentication. Add the name to `proxy.domains` or `hosts`, or let the ingress keep `Host`."),
         .response(
             421, "this endpoint needs a TLS connection of its own",
             "The endpoint uses TLS passthrough, but this connection ends at the node.",

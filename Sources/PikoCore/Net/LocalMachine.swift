@@ -21,13 +21,13 @@ public struct LocalMachine {
 
     /// Throws if a token for this URL would cross a network without TLS.
     public func checkTokenIsEncrypted(
-        to url: ConfiguredURL, via proxy: OutboundProxy?, key: String, wayOut: String = "--insecure"
+        to url: ConfiguredURL, via proxy: OutboundProxy?, key: String, step: String = "Use an https:// URL",
+        wayOut: String = "--insecure"
     ) throws(ConfigurationError) {
         guard sendsInClear(to: url, via: proxy) else { return }
 
         let route: String = contains(url.host) ? "\(url) through a proxy" : url.description
-        throw .unsafe(
-            key, risk: "the token would travel to \(route) unencrypted", step: "Use an https:// URL", wayOut: wayOut)
+        throw .unsafe(key, risk: "the token would travel to \(route) unencrypted", step: step, wayOut: wayOut)
     }
 }
 

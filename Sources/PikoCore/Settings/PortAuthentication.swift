@@ -33,7 +33,8 @@ extension ServerConfiguration {
             !secretFile.isEmpty || authenticatesClients || authenticatesAgents || authenticatesOperators
         let hasTLS: Bool = proxy.tls.isEnabled || upstream.tls.isEnabled || admin.tls.isEnabled
         let hasPeers: Bool = !cluster.join.isEmpty || !HostClassifier.isLocalName(cluster.gossipAddress.host)
-        let isPublic: Bool = ingressKey != nil || ports.contains { !HostClassifier.isLocalName($0.addr.host) }
+        let names: [String] = hosts.map(\.host) + ports.map(\.addr.host)
+        let isPublic: Bool = ingressKey != nil || !names.allSatisfy(HostClassifier.isLocalName)
         return !insecure && !authenticates && !hasTLS && !hasPeers && !isPublic
     }
 

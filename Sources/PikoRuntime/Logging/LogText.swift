@@ -82,7 +82,7 @@ struct LogText: Sendable {
             yellow("another agent\(Self.with(fields)) also serves \(name), so they share the requests")
         case .serviceSpeaksTLS: yellow("the service speaks TLS: \(fields["hint"] ?? "")")
         case .serviceNotReached: yellow("cannot reach the service at \(Self.address(fields)): \(error)") + hint(fields)
-        case .serverStarted: started(fields)
+        case .serverStarted: started(fields) + hint(fields)
         case .tokenNeeded: tokenNeeded(fields)
         case .serverFailed, .agentFailed, .forwardFailed, .testClusterFailed:
             red("\(event.rawValue): \(error)") + hint(fields)

@@ -57,7 +57,9 @@ private struct Added: Policy {
 
     @Test("a policy without settings is not in the list")
     func defaults() throws {
-        let names = try order(ServerConfiguration(), adding: [PolicyHook(at: .login) { _ in nil }])
+        var configuration = ServerConfiguration()
+        configuration.insecure = true
+        let names = try order(configuration, adding: [PolicyHook(at: .login) { _ in nil }])
         #expect(names == ["EndpointListPolicy", "AccessPolicy", "OriginPolicy"])
     }
 }
