@@ -308,6 +308,9 @@ public final class Connection {
     /// How long a watched peer may pause while it reads a complete job.
     package static let maxServicePause: TimeAmount = .milliseconds(UInt64(CUV_TCP_SERVICE_PAUSE_MS))
 
+    /// Returns whether this connection may wait that long. Only a limited number of watched connections may.
+    package func claimWaitingSlot() -> Bool { stream.map { cuv_tcp_may_await_service($0) } ?? false }
+
     /// Closes the connection with a timeout when the peer's machine has not responded for 30 s. Only for TCP.
     public func watchPeer(keepsProbeIdle: Bool = false) {
         if let stream { cuv_tcp_watch_peer(stream, keepsProbeIdle) }

@@ -74,3 +74,9 @@ bool cuv_address_is_same(const cuv_address *one, const cuv_address *other) {
     return one->port == other->port && one->family == other->family &&
            memcmp(one->bytes, other->bytes, sizeof one->bytes) == 0;
 }
+
+bool cuv_socket_is_unix(int fd) {
+    struct sockaddr_storage address = {0};
+    getsockname(fd, (struct sockaddr *)&address, &(socklen_t){sizeof address});
+    return address.ss_family == AF_UNIX;
+}

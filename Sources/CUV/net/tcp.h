@@ -130,5 +130,6 @@ int cuv_unix_listening_socket(const char *path, int backlog);
 socklen_t cuv_address_to_socket(const cuv_address *address, struct sockaddr_storage *out);
 /// Converts a socket address to an address. Returns 0 or UV_EAFNOSUPPORT.
 int cuv_address_from_socket(cuv_address *out, const struct sockaddr *address);
+bool cuv_socket_is_unix(int fd);
 
 #endif

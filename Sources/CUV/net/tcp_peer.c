@@ -1,10 +1,29 @@
 // SPDX-License-Identifier: MIT
-// Uses TCP's acknowledgements to find out whether the peer of a stream is alive and receives data. Loop thread only.
+// The peer of a TCP stream: its address, and whether its acknowledgements show that it is alive and receives data.
+// Loop thread only.
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <uv.h>
 
-#include "tcp.h"
+#include "tcp_memory.h"
+
+static int read_address(
+    const cuv_stream *stream, int (*get)(const uv_tcp_t *, struct sockaddr *, int *), cuv_address *out) {
+    struct sockaddr_storage address;
+    int length = sizeof address;
+    stream = cuv_stream_bottom(stream);
+    if (stream->ops != &cuv_tcp_ops) return UV_EINVAL;
+    int error = get(&cuv_tcp_of(stream)->handle, (struct sockaddr *)&address, &length);
+    return error < 0 ? error : cuv_address_from_socket(out, (struct sockaddr *)&address);
+}
+
+int cuv_tcp_peer_address(const cuv_stream *stream, cuv_address *out) {
+    return read_address(stream, uv_tcp_getpeername, out);
+}
+
+int cuv_tcp_local_address(const cuv_stream *stream, cuv_address *out) {
+    return read_address(stream, uv_tcp_getsockname, out);
+}
 
 void cuv_tcp_acknowledge(cuv_stream *stream) {
     const cuv_tcp *tcp = open_tcp_below(stream);
@@ -73,4 +92,9 @@ void cuv_tcp_watch_peer(cuv_stream *stream, bool keeps_probe_idle) {
     setsockopt(cuv_tcp_fd(tcp), IPPROTO_TCP, TCP_KEEPINTVL, &(int){PROBE_INTERVAL_S}, sizeof(int));
     tcp->timer = cuv_timer_new(stream->loop, keeps_probe_idle ? check_quiet_peer : check_peer, tcp);
     if (tcp->timer) cuv_timer_arm(tcp->timer, VANISHED_MS);
+}
+
+bool cuv_tcp_may_await_service(cuv_stream *stream) {
+    cuv_tcp *tcp = open_tcp_below(stream);
+    return !tcp || !tcp->is_watched || cuv_tcp_claim_waiting_slot(tcp);
 }

@@ -144,6 +144,13 @@ bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged) {
     }
 
     struct tcp_info info = read_tcp_info(fd);
+    if (info.tcpi_state == 0) {
+        // A Unix socket counts the memory of what its peer has not read. That can exceed `written`, so this may wrap.
+        size_t unread = cuv_tcp_fd_unacknowledged(fd);
+        *acknowledged = written - unread;
+        return unread > 0;
+    }
+
     // After a lost segment, bytes_acked stops growing for a round trip, which takes seconds on a full, slow link.
     // `delivered` also counts the segments that arrive out of order.
     *acknowledged = info.tcpi_bytes_acked + info.tcpi_delivered;

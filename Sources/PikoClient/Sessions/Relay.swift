@@ -309,7 +309,8 @@ public final class Relay: ConnectionHandler, FlowHandler {
         let before = receiver.progress
         restTimer = Timer(on: first.loop) { [unowned self] in
             guard receiver.progress == before else { return watchRest(for: receiver) }
-            if receiver === second, first.hasEnded, !hasUnwantedBytes, pause < Connection.maxServicePause {
+            let hasCompleteJob: Bool = receiver === second && first.hasEnded && !hasUnwantedBytes
+            if hasCompleteJob, pause < Connection.maxServicePause, receiver.claimWaitingSlot() {
                 return watchRest(for: receiver, pausedFor: pause + Self.restTimeout)
             }
             receiver.timeOut()
