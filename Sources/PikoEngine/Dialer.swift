@@ -64,6 +64,8 @@ public final class Dialer: ConnectionHandler {
     private var isNarrow = false
     /// Gives the TLS handshake a timeout of its own, from when TCP has connected. Set it right after `dial`.
     public var handshakeTimeout: TimeAmount?
+    private var heldDescriptors: Int = 0
+    private var sendsSmallHello: Bool = false
     /// The addresses that have not been tried yet, in reverse order.
     private var remaining: [SocketAddress] = []
     /// Connections that are not open yet.
@@ -101,11 +103,14 @@ public final class Dialer: ConnectionHandler {
     ///   - last: addresses that are tried after the others.
     ///   - maxSegment: TCP's maximum segment size; 0: the system's.
     ///   - isNarrow: a low bandwidth limit will pace the reader, so the peer's system should buffer little.
+    ///   - heldDescriptors: those of a caller that must leave a share to others; see `cuv_process_may_add_descriptor`.
+    ///   - sendsSmallHello: see `Connection.startTLS`.
     @discardableResult
     public static func dial(
         host: String, port: UInt16, timeout: TimeAmount, tls: TLSContext? = nil, serverName: String? = nil,
         acceptsHTTP2: Bool = false, last: [SocketAddress] = [], maxSegment: UInt16 = 0, isNarrow: Bool = false,
-        on loop: EventLoop, completion: @escaping (Result<Connection, EngineError>) -> Void
+        heldDescriptors: Int = 0, sendsSmallHello: Bool = false, on loop: EventLoop,
+        completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
         loop.assertCurrent()
         let dialer = Dialer(
@@ -113,6 +118,8 @@ public final class Dialer: ConnectionHandler {
             last: last, completion: completion)
         dialer.maxSegment = maxSegment
         dialer.isNarrow = isNarrow
+        dialer.heldDescriptors = heldDescriptors
+        dialer.sendsSmallHello = sendsSmallHello
         if host.hasPrefix("/") { dialer.connect(toSocket: host) } else { dialer.resolve(host, port, timeout) }
         return dialer
     }
@@ -259,8 +266,8 @@ public final class Dialer: ConnectionHandler {
         let left = handshakeTimeout ?? pending.timeLeft
         do throws(EngineError) {
             secured = try connection.startTLS(
-                context, peer: peer, acceptsHTTP2: acceptsHTTP2, timeout: left == .zero ? .seconds(10) : left,
-                handler: self)
+                context, peer: peer, acceptsHTTP2: acceptsHTTP2, sendsSmallHello: sendsSmallHello,
+                timeout: left == .zero ? .seconds(10) : left, handler: self)
         } catch {
             connection.abort()
             finish(.failure(error))

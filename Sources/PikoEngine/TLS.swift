@@ -17,16 +17,18 @@ extension Connection {
     ///   - peer: for a client, the host name or numeric address that the certificate must be valid for; nil for a
     /// server.
     ///   - acceptsHTTP2: the peer may select HTTP/2 instead of HTTP/1.1 (ALPN).
+    ///   - sendsSmallHello: a client's first message fits into one packet, which can cost a round trip.
     ///   - timeout: of the handshake; 0 disables it.
     public func startTLS(
-        _ context: TLSContext, peer: String? = nil, acceptsHTTP2: Bool = false, timeout: TimeAmount,
-        handler: (any ConnectionHandler)? = nil
+        _ context: TLSContext, peer: String? = nil, acceptsHTTP2: Bool = false, sendsSmallHello: Bool = false,
+        timeout: TimeAmount, handler: (any ConnectionHandler)? = nil
     ) throws(EngineError) -> Connection {
         precondition(context.isServer == (peer == nil), "a client knows whom it talks to, a server does not")
         guard let carrier = stream, !isClosing else { throw .closed }
         return handOver(
             to: try Connection(on: loop, handler: handler) { owner, _ in
-                cuv_tls_wrap(carrier, context.raw, peer, acceptsHTTP2, timeout.milliseconds, ownerTable, owner)
+                cuv_tls_wrap_with_hello(
+                    carrier, context.raw, peer, acceptsHTTP2, sendsSmallHello, timeout.milliseconds, ownerTable, owner)
             })
     }
 

@@ -40,6 +40,9 @@ public final class TLSContext: @unchecked Sendable {
 
     deinit { cuv_tls_context_free(raw) }
 
+    /// Whether a client's usual ClientHello may need two packets, and can be made smaller. It generates a key.
+    package var hasLargeHello: Bool { cuv_tls_has_large_hello(raw) }
+
     /// Creates a context for a server from the paths of PEM files. With `clientAuthorities`, every client must present
     /// a certificate signed by one of them. `plainAnswer` is sent verbatim to a peer that does not speak TLS. Without a
     /// certificate, all connections have to ask for one (`Connection.askForCertificate`).

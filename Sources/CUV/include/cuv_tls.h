@@ -96,6 +96,15 @@ void cuv_tls_know_time(int64_t seconds);
 cuv_stream *cuv_tls_wrap(
     cuv_stream *carrier, cuv_tls_context *context, const char *name, bool http2, uint64_t timeout_ms,
     const cuv_owner *owner, void *ctx);
+/// Like cuv_tls_wrap. With `is_small`, a client's first message has only a classical key share, so that it fits into
+/// one packet. It offers the same groups, so a server that prefers a post-quantum one asks for that share, which costs
+/// a round trip (RFC 8446 4.1.4).
+cuv_stream *cuv_tls_wrap_with_hello(
+    cuv_stream *carrier, cuv_tls_context *context, const char *name, bool http2, bool is_small, uint64_t timeout_ms,
+    const cuv_owner *owner, void *ctx);
+/// Returns whether a client's usual first message may need two packets, and can be made smaller. It generates a key.
+/// Any thread.
+bool cuv_tls_has_large_hello(const cuv_tls_context *context);
 
 /// Called once for a stream when the first message of its client has arrived. `name`: the server name that the client
 /// wants, valid during the call, or NULL. `ctx` is the owner's. The handshake waits for cuv_tls_answer, 30 s at most.

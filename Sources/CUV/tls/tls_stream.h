@@ -71,6 +71,9 @@ int tls_flush_output(tls_stream *tls, bool more);
 /// Fails the stream with `error`. Sends what OpenSSL has written (an alert), then closes the carrier.
 void tls_fail(tls_stream *tls, int error);
 
+/// Makes a client's ClientHello fit into one packet, if its groups allow that. Call it before the handshake.
+void tls_shrink_hello(tls_stream *tls);
+
 /// Keeps the first line of `in`, the first bytes from a server, if they are text.
 void tls_record_plain_text(tls_stream *tls);
 /// Writes the pin of a certificate's public key. Returns false if there is none.

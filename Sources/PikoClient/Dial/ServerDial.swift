@@ -5,10 +5,13 @@
 
 import PikoCore
 import PikoEngine
+import Synchronization
 
 /// One attempt to reach a server.
 public final class ServerDial: ConnectionHandler {
     public typealias Completion = (Result<Connection, DialFailure>) -> Void
+
+    private static let hellos: Mutex<HelloHistory> = Mutex(HelloHistory())
 
     private let loop: EventLoop
     private let target: HostPort
@@ -26,6 +29,11 @@ public final class ServerDial: ConnectionHandler {
     /// Whether the proxy has connected to the server.
     private var isThrough = false
     private var facts = DialFacts()
+    private var sendsSmallHello: Bool = false
+    private var fallback: HelloFallback = HelloFallback()
+    private var fallbackTimer: Timer?
+    /// The attempt with a small ClientHello.
+    private var second: ServerDial?
 
     private init(
         _ target: HostPort, _ proxy: OutboundProxy?, _ tls: TLSContext?, _ serverName: String?, _ timeout: TimeAmount,
@@ -55,6 +63,10 @@ public final class ServerDial: ConnectionHandler {
         on loop: EventLoop, completion: @escaping Completion
     ) -> ServerDial {
         let dial = ServerDial(target, proxy, tls, serverName, timeout, last: last, on: loop, completion: completion)
+        if tls != nil {
+            dial.sendsSmallHello = hellos.withLock { [now = loop.now] in $0.needsSmallHello(target, now: now) }
+            if !dial.sendsSmallHello { dial.watchHandshake() }
+        }
         dial.start()
         return dial
     }
@@ -72,7 +84,7 @@ public final class ServerDial: ConnectionHandler {
         let (context, name) = proxy.map { ($0.scheme == .https ? .systemRoots : nil, $0.host) } ?? (tls, serverName)
         dialer = Dialer.dial(
             host: peer.host, port: peer.port, timeout: pending.timeLeft, tls: context, serverName: name, last: last,
-            maxSegment: MSSClamp(server: target).maxSegment, on: loop
+            maxSegment: MSSClamp(server: target).maxSegment, sendsSmallHello: sendsSmallHello, on: loop
         ) { [self] in
             switch $0 {
             case .success(let connection):
@@ -141,7 +153,8 @@ public final class ServerDial: ConnectionHandler {
         connection.stopReading()
         guard let tls else { return arrive(connection) }
         do throws(EngineError) {
-            self.connection = try connection.startTLS(tls, peer: serverName, timeout: pending.timeLeft, handler: self)
+            self.connection = try connection.startTLS(
+                tls, peer: serverName, sendsSmallHello: sendsSmallHello, timeout: pending.timeLeft, handler: self)
         } catch {
             fail(error)
         }
@@ -187,6 +200,18 @@ public final class ServerDial: ConnectionHandler {
     }
 
     private func finish(_ result: Result<Connection, DialFailure>) {
+        switch result {
+        case .success:
+            if tls != nil, !sendsSmallHello { Self.hellos.withLock { [target] in $0.usualHelloDidPass(to: target) } }
+            complete(with: result)
+        case .failure(let failure):
+            guard pending.isAwaited else { return }
+            let isOfHello: Bool = failure.facts.step == .tls && failure.facts.certificate == nil && !pending.isLate
+            perform(fallback.firstDidFail(mayHelp: isOfHello && hasLargeHello), failure: failure)
+        }
+    }
+
+    private func complete(with result: Result<Connection, DialFailure>) {
         settle()
         pending.complete(with: result)
     }
@@ -194,5 +219,54 @@ public final class ServerDial: ConnectionHandler {
     private func settle() {
         dialer?.cancel()
         dialer = nil
+        fallbackTimer = nil
+        second.take()?.cancel()
+    }
+}
+
+// MARK: The fallback to a small ClientHello
+
+extension ServerDial {
+    private var hasLargeHello: Bool { !sendsSmallHello && tls?.hasLargeHello == true }
+
+    private func watchHandshake() {
+        fallbackTimer = Timer(on: loop) { [unowned self] in
+            let isInHandshake: Bool = proxy == nil ? dialer?.stage == .handshake : isThrough
+            guard isInHandshake else { return watchHandshake() }
+            perform(fallback.firstDidStall(mayHelp: hasLargeHello), failure: .transport(.timeout))
+        }
+        fallbackTimer?.arm(HelloFallback.delay)
+    }
+
+    private func perform(_ action: HelloFallback.Action, failure: DialFailure) {
+        switch action {
+        case .dialWithSmallHello:
+            dialWithSmallHello()
+        case .wait:
+            break
+        case .fail:
+            connection?.abort()
+            complete(with: .failure(failure))
+        }
+    }
+
+    private func dialWithSmallHello() {
+        fallbackTimer = nil
+        let dial: ServerDial = ServerDial(target, proxy, tls, serverName, pending.timeLeft, last: last, on: loop) {
+            [self] result in
+            second = nil
+            switch result {
+            case .success:
+                Self.hellos.withLock { [target, now = loop.now] in $0.onlySmallHelloDidPass(to: target, now: now) }
+                connection?.abort()
+                complete(with: result)
+            case .failure(let failure):
+                perform(fallback.secondDidFail(wasAnswered: failure.transportError?.isTLS == true), failure: failure)
+            }
+        }
+
+        second = dial
+        dial.sendsSmallHello = true
+        dial.start()
     }
 }
