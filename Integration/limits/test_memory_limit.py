@@ -21,6 +21,7 @@ from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service
 from peer.wire import address, readable
+from support.hung_services import hung_service, send_job, start_agent
 
 GROUPS = pathlib.Path("/sys/fs/cgroup")
 plain = pytest.mark.plain("the clients are bare sockets")
@@ -304,3 +305,34 @@ def test_only_the_owner_that_has_used_up_the_budget_waits(group, piko):
         assert any(new_requests_wait() for _ in range(60))
         assert fetch(node.proxy, "quiet").body == BODY
         assert node.metric('piko_buffer_aborts_total{reason="stalled"}') == 0
+
+
+@plain
+@tokenless
+def test_a_hung_service_does_not_use_up_the_memory_of_another_listener(group, piko):
+    agent_group, node = group("agent"), piko.server("--grace-period", "1s")
+    with hung_service() as addr, Service(lambda conn: conn.send(BODY), raw=True) as healthy, contextlib.ExitStack() as clients:
+        listeners = [{"endpoint_id": "hung", "addr": addr, "timeout": "1m"}, {"endpoint_id": "db", "addr": healthy.addr, "protocol": "tcp"}]
+        start_agent(piko, node, listeners, prefix=agent_group.prefix)
+        forward = piko.forward(node, "db")
+        for _ in range(400):
+            clients.enter_context(send_job(node.proxy, "hung"))
+            time.sleep(0.005)
+        time.sleep(2)  # for the agent's buffers to fill
+        with socket.create_connection(address(forward.addr), 10) as client:
+            assert client.makefile("rb").read() == BODY
+        assert agent_group.kills == 0
+
+
+@plain
+@tokenless
+@pytest.mark.parametrize("hides_groups", [True, False])
+def test_an_agent_finds_its_limit_also_if_a_new_sysfs_hides_the_control_groups(group, piko, hides_groups):
+    """`ip netns exec` mounts one."""
+    agent_group, node = group("agent"), piko.server("--grace-period", "1s")
+    remount = ["unshare", "--mount", "sh", "-c", 'umount --lazy /sys && mount -t sysfs sysfs /sys && exec "$@"', "sh"]
+    with Service(download(BODY), record=False) as service, contextlib.ExitStack() as stalled:
+        piko.agent("http", node, "web", service.addr, prefix=agent_group.prefix + remount * hides_groups)
+        for _ in range(300):
+            assert readable([stalled.enter_context(connect(node.proxy, GET, buffer=4096))], 10)
+        assert fetch(node.proxy, "web").body == BODY and agent_group.kills == 0

@@ -132,6 +132,7 @@ public final class Dialer: ConnectionHandler {
 
     private func connectNow(toSocket path: String) {
         do throws(EngineError) {
+            try checkDescriptorShare()
             let connection = try Connection.dial(socket: path, on: loop)
             if let tls { shakeHands(on: connection, tls.context, tls.peer) } else { finish(.success(connection)) }
         } catch where error == .wouldBlock && !pending.isLate {
@@ -146,13 +147,18 @@ public final class Dialer: ConnectionHandler {
     /// Dials several addresses of the same host. If no attempt can begin, the completion runs inside this call.
     @discardableResult
     public static func dial(
-        _ addresses: [SocketAddress], timeout: TimeAmount, isNarrow: Bool = false, on loop: EventLoop,
-        completion: @escaping (Result<Connection, EngineError>) -> Void
+        _ addresses: [SocketAddress], timeout: TimeAmount, isNarrow: Bool = false, heldDescriptors: Int = 0,
+        on loop: EventLoop, completion: @escaping (Result<Connection, EngineError>) -> Void
     ) -> Dialer {
         let dialer = Dialer(loop: loop, timeout: timeout, tls: nil, completion: completion)
         dialer.isNarrow = isNarrow
+        dialer.heldDescriptors = heldDescriptors
         dialer.didResolve(.success(addresses))
         return dialer
+    }
+
+    private func checkDescriptorShare() throws(EngineError) {
+        guard cuv_process_may_add_descriptor(UInt32(clamping: heldDescriptors)) else { throw .tooManyOpenFiles }
     }
 
     private func resolve(_ host: String, _ port: UInt16, _ timeout: TimeAmount) {
@@ -243,6 +249,7 @@ public final class Dialer: ConnectionHandler {
         }
         record(address)
         do throws(EngineError) {
+            try checkDescriptorShare()
             let connection = try Connection.dial(
                 address, timeout: pending.timeLeft, maxSegment: maxSegment, isNarrow: isNarrow, on: loop, handler: self)
             attempts.append(Attempt(connection: connection, address: address))

@@ -44,6 +44,7 @@ public struct EngineError: Error, Equatable, Hashable, Sendable, CustomStringCon
     public static let addressInUse = EngineError(code: cuv_errors.address_in_use)
     public static let addressNotAvailable = EngineError(code: cuv_errors.address_not_available)
     public static let familyNotSupported = EngineError(code: cuv_errors.family_not_supported)
+    static let tooManyOpenFiles: EngineError = EngineError(code: cuv_errors.too_many_open_files)
 
     /// Whether a path leads to no file.
     public var isMissingFile: Bool { self == .noSuchFile || self == .notFolder }

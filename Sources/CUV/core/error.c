@@ -11,7 +11,7 @@ const struct cuv_system_errors cuv_errors = {
     .no_such_file = UV_ENOENT, .not_folder = UV_ENOTDIR, .exists = UV_EEXIST, .access_denied = UV_EACCES,
     .not_permitted = UV_EPERM, .read_only = UV_EROFS, .io = UV_EIO, .busy = UV_EBUSY, .would_block = UV_EAGAIN,
     .broken_pipe = UV_EPIPE, .address_in_use = UV_EADDRINUSE, .address_not_available = UV_EADDRNOTAVAIL,
-    .family_not_supported = UV_EAFNOSUPPORT};
+    .family_not_supported = UV_EAFNOSUPPORT, .too_many_open_files = UV_EMFILE};
 
 const char *cuv_system_strerror(int error) { return error > -2000 ? strerror(-error) : cuv_strerror(error); }
 

@@ -3,6 +3,7 @@
 #include "CUV.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -51,6 +52,16 @@ int cuv_check_dial_descriptor(int fd) {
     if (fd < cuv_usable_descriptors(1)) return fd;
     close(fd);
     return UV_EMFILE;
+}
+
+bool cuv_process_may_add_descriptor(uint32_t held) {
+    if (held == 0) return true;
+    int next = fcntl(STDERR_FILENO, F_DUPFD_CLOEXEC, 0);
+    if (next < 0) return true;   // the dial reports it if none is left
+    close(next);
+
+    int usable = cuv_usable_descriptors(1);
+    return next + (int)cuv_smaller(held, (uint64_t)usable / 4) < usable;
 }
 
 static char **arguments;

@@ -32,7 +32,7 @@ enum {
 /// The codes that this system has for the errors that callers handle.
 extern const struct cuv_system_errors {
     int no_such_file, not_folder, exists, access_denied, not_permitted, read_only, io, busy, would_block, broken_pipe;
-    int address_in_use, address_not_available, family_not_supported;
+    int address_in_use, address_not_available, family_not_supported, too_many_open_files;
 } cuv_errors;
 
 /// Returns the system's own description of one of its errors, as other programs print it for a file. Any thread.

@@ -39,6 +39,9 @@ double cuv_process_cpu_seconds(void);
 uint64_t cuv_process_resident_bytes(void);
 uint64_t cuv_process_count_descriptors(void);
 uint64_t cuv_process_max_descriptors(void);
+/// Returns whether one of several users of the process's descriptors, which has `held` of them, may open another. It
+/// must leave as many free as it holds, up to a quarter of all. So some are left however many users never close any.
+bool cuv_process_may_add_descriptor(uint32_t held);
 /// Seconds since the start of the process, including the time in which the machine slept.
 double cuv_process_age(void);
 /// The memory and the processors that the process may use: those of the machine, or of its container. Returns

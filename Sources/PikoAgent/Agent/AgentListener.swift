@@ -118,6 +118,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         service.outages?.onKeepAliveEnd = { [weak self] in self?.health?.checkSoon() }
         (service as? NetworkListenerService)?.targets.onReport = { [weak self] in self?.tunnels?.report($0) }
         (service as? NetworkListenerService)?.onError = { [weak self] in self?.tunnels?.report($0) }
+        (service as? NetworkListenerService)?.hasSeveralListeners = { [unowned owner] in owner.hasSeveralListeners }
         apply(configuration)
         checkHealth(from: .unchecked)
         tunnels?.start()
@@ -335,12 +336,14 @@ final class AgentListener: UpstreamTunnelsHandler {
 
     func tunnels(_ tunnels: UpstreamTunnels, didAccept stream: Connection, header: StreamAuditHeader?) {
         owner.recordUse()
+        if owner.hasSeveralListeners { stream.bufferOwner = owner.bufferOwner(of: configuration.endpointID) }
         service.serve(stream, header: header)
     }
 
     func tunnels(_ tunnels: UpstreamTunnels, didReceive request: TargetDialRequest) {
         guard let service = service as? NetworkListenerService else { return request.refuse(.declined) }
         owner.recordUse()
+        request.stream.bufferOwner = owner.bufferOwner(of: configuration.endpointID)
         service.serve(request)
     }
 

@@ -165,6 +165,14 @@ final class AgentLoop: EndingLoop {
         listener.start()
     }
 
+    /// Whether a listener must leave descriptors and memory to others. Its service may hang, and its clients retry.
+    var hasSeveralListeners: Bool { configuration.listeners.count > 1 }
+
+    /// The share of the buffer budget that the connections of an endpoint's listener use.
+    func bufferOwner(of endpoint: String) -> FairShareOwner {
+        hasSeveralListeners ? FairShareOwner(name: endpoint) : .unknown
+    }
+
     /// The counters of an endpoint's listeners on this loop.
     func metrics(for endpoint: String) -> ProxyMetrics {
         let counters = metrics[endpoint] ?? ProxyMetrics()

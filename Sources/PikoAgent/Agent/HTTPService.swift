@@ -73,6 +73,8 @@ final class HTTPService: AgentService {
         pool.hint = { [names = owner.names, url] in $0.serviceHint(names, url: url) }
         pool.outages = outages
         pool.bandwidth = bandwidth
+        pool.bufferOwner = { [unowned owner, endpoint = configuration.endpointID] in owner.bufferOwner(of: endpoint) }
+        pool.heldDescriptors = { [weak self] in self.map { $0.owner.hasSeveralListeners ? $0.count : 0 } ?? 0 }
         pool.onUnreached = { [unowned owner, endpoint = configuration.endpointID] in
             owner.faults.countService(of: endpoint)
         }

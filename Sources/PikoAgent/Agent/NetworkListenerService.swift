@@ -22,6 +22,7 @@ final class NetworkListenerService: AgentService {
     let targets: TargetMonitor
     /// Called for a dial error that no `TargetDialResult` names.
     var onError: (AgentError) -> Void = { _ in }
+    var hasSeveralListeners: () -> Bool = { false }
     private var nextErrorReport: Deadline = .distantPast
     private let log: Log
     /// The last failed dial; nil once that target has accepted a connection.
@@ -122,6 +123,7 @@ final class NetworkListenerService: AgentService {
     func end() { targets.stop() }
     /// Always 0, because the loop's `openConnections` counts the sessions.
     var count: Int { 0 }
+    fileprivate var heldDescriptors: Int { hasSeveralListeners() ? open.count : 0 }
 }
 
 /// One session, from the lookup of its target to its end.
@@ -185,7 +187,9 @@ private final class NetworkSession: ConnectionHandler {
 
         addresses = permitted.map { NumericAddress($0) }
         let isNarrow = service.configuration.dialsNarrow
-        dialer = Dialer.dial(permitted, timeout: .zero, isNarrow: isNarrow, on: loop) { [self] in
+        dialer = Dialer.dial(
+            permitted, timeout: .zero, isNarrow: isNarrow, heldDescriptors: service.heldDescriptors, on: loop
+        ) { [self] in
             switch $0 {
             case .success(let connection):
                 dialer = nil
@@ -217,6 +221,7 @@ private final class NetworkSession: ConnectionHandler {
         // Accepting the connection flushes the bytes that a resumable connection has buffered so far.
         client.accept()
         let compressed = service.configuration.compress ? client.enableCompression() : nil
+        connection.bufferOwner = client.bufferOwner
         connection.boundReceiving()
         connection.watchPeer()
         relay = Relay.join(client, connection) { [self] end in

@@ -74,6 +74,7 @@ final class TCPService: AgentService {
     func end() {}
     /// The open streams are counted by the loop's `openConnections`.
     var count: Int { 0 }
+    fileprivate var heldDescriptors: Int { owner.hasSeveralListeners ? streams.count : 0 }
 
     fileprivate func didNotReach(_ served: ServedStream, _ error: EngineError, facts: DialFacts) {
         owner.faults.countService(of: endpoint)
@@ -126,7 +127,8 @@ private final class ServedStream: ConnectionHandler {
     func dial(host: String, port: UInt16, timeout: TimeAmount, on loop: EventLoop) {
         stream.holdAcceptance()
         let dialer = Dialer.dial(
-            host: host, port: port, timeout: timeout, isNarrow: service.dialsNarrow, on: loop
+            host: host, port: port, timeout: timeout, isNarrow: service.dialsNarrow,
+            heldDescriptors: service.heldDescriptors, on: loop
         ) { [self] in
             guard let dialer = self.dialer.take() else { return }
             cancelDial = nil
@@ -154,6 +156,7 @@ private final class ServedStream: ConnectionHandler {
         }
         stream.accept()
         let compressed = service.compresses ? stream.enableCompression() : nil
+        connection.bufferOwner = stream.bufferOwner
         connection.boundReceiving()
         connection.watchPeer()
         relay = Relay.join(stream, connection) { [self] end in

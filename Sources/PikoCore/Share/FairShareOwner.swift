@@ -10,7 +10,7 @@ public struct FairShareOwner: Hashable, Sendable {
 
     package init(hash: UInt64) { self.hash = hash }
 
-    init(name: String) { hash = StableHash.of(name) }
+    package init(name: String) { hash = StableHash.of(name) }
 
     /// The form in gossip.
     var text: String { String(hash, radix: 36) }

@@ -94,6 +94,10 @@ package final class ConnectionPool {
     package var outages: OutageMonitor?
     /// Paces the responses of a service; nil for a node, and for health checks.
     package var bandwidth: BandwidthLimiter?
+    /// See `Dialer.dial`.
+    package var heldDescriptors: (() -> Int)?
+    /// Returns the owner of a new connection to a service; nil for a node.
+    package var bufferOwner: (() -> FairShareOwner)?
     /// Returns what the user can do about a failed dial.
     package var hint: ((DialFailure) -> String?)?
     /// Whether to find out if a service that fails speaks TLS.
@@ -242,7 +246,8 @@ package final class ConnectionPool {
         let key = ObjectIdentifier(receiver)
         let dialer = Dialer.dial(
             host: settings.host, port: settings.port, timeout: settings.dialTimeout, tls: settings.tls?.context,
-            serverName: serverName, acceptsHTTP2: prefersHTTP2, isNarrow: settings.dialsNarrow, on: loop
+            serverName: serverName, acceptsHTTP2: prefersHTTP2, isNarrow: settings.dialsNarrow,
+            heldDescriptors: heldDescriptors?() ?? 0, on: loop
         ) { [self] in didDial($0, key) }
         dialer.handshakeTimeout = settings.tls?.handshakeTimeout
         pendingDials[key] = PendingDial(
@@ -260,6 +265,7 @@ package final class ConnectionPool {
             outages?.didConnect()
             addresses?.didConnect(to: connection.peerAddress)
             connection.handler = dial.handler
+            if let bufferOwner { connection.bufferOwner = bufferOwner() }
             // If clients read slowly, long responses should wait in the service, not in this machine's TCP buffers.
             if !isOfNode { connection.boundReceiving() }
             watchPeer(of: connection)
