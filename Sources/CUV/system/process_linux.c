@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <limits.h>
 #include <link.h>
+#include <linux/magic.h>
 #include <malloc.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -18,6 +19,7 @@
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/un.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 #include "CUV.h"
@@ -177,12 +179,21 @@ bool cuv_clamp_to_cgroup_limits(const char *root, uint64_t *memory, uint32_t *pr
 
 static _Atomic bool limit_counts_sockets;
 
+// `ip netns exec` mounts a new /sys, which hides the control groups. The process that has started it still sees them.
+static void find_cgroup_root(char *root, size_t room) {
+    struct statfs mount;
+    bool is_hidden = statfs("/sys/fs/cgroup", &mount) == 0 && mount.f_type == SYSFS_MAGIC;
+    if (is_hidden) snprintf(root, room, "/proc/%d/root", (int)getppid());
+}
+
 bool cuv_process_limits(uint64_t *memory, uint32_t *processors) {
     long pages = sysconf(_SC_PHYS_PAGES);
     *memory = pages > 256 ? (uint64_t)pages * (uint64_t)sysconf(_SC_PAGESIZE) : 1 << 20;
     *processors = (uint32_t)cuv_processor_count();
     has_missed_file = false;
-    bool is_limited_by_v2 = cuv_clamp_to_cgroup_limits("", memory, processors);
+    char root[32] = "";
+    find_cgroup_root(root, sizeof root);
+    bool is_limited_by_v2 = cuv_clamp_to_cgroup_limits(root, memory, processors);
     if (!has_missed_file) limit_counts_sockets = is_limited_by_v2;
     return !has_missed_file;
 }
