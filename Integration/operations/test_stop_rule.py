@@ -2,11 +2,13 @@
 # After SIGTERM, a server, an agent and a forward keep serving while they wait, and wait only for earlier work.
 
 import contextlib
+import functools
 import random
 import signal
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.customer import Customer
@@ -15,6 +17,7 @@ from harness.piko import listening
 from harness.ports import free_port
 from harness.usage import eventually
 from peer.client import Client, fetch
+from peer.link import Link
 from peer.server import FakeServer, ask
 from peer.service import Service, reply
 from peer.websocket import WebSocket
@@ -338,3 +341,49 @@ def test_a_closed_client_of_piko_0_9_holds_an_agent_only_until_its_bytes_are_del
                 time.sleep(1.5)
             assert service.read_to_end() == payload
             assert agent.wait() == 0
+
+
+@pytest.mark.plain("the link has no certificate")
+@pytest.mark.parametrize("flags", [(), ("--connect.share",)], ids=["alone", "shared"])
+@pytest.mark.parametrize("was_used", [False, True])
+def test_an_idle_agent_stops_soon_although_its_server_is_silent(piko, service, flags, was_used):
+    node = piko.server()
+    with Link(node.upstream) as link:
+        agent = piko.agent("http", f"http://{link.addr}", "web", service.addr, *GRACE, *flags)
+        agent.wait_line(lambda line: line["msg"] == "connected to server")
+        if was_used:
+            assert fetch(node.proxy, "web").status == 200
+            time.sleep(1)  # for the node to acknowledge the response
+        with link.stalled():
+            agent.signal(signal.SIGTERM)
+            assert agent.wait(20) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the link has no certificate")
+@pytest.mark.parametrize(("in_flight", "seconds"), [("request", 3), ("response", 12)])
+def test_a_stopping_agent_serves_a_request_across_an_outage(piko, in_flight, seconds):
+    has_arrived, may_respond = threading.Event(), threading.Event()
+
+    def respond(conn, head):
+        conn.read_body(head)
+        has_arrived.set()
+        may_respond.wait(60)
+        conn.reply(200, b"done")
+
+    node = piko.server()
+    with Link(node.upstream) as link, Service(respond) as service, ThreadPoolExecutor(1) as thread:
+        agent = piko.agent("http", f"http://{link.addr}", "web", service.addr, *GRACE)
+        agent.wait_line(lambda line: line["msg"] == "connected to server")
+        post = functools.partial(thread.submit, fetch, node.proxy, "web", "/", "POST", body=b"job", timeout=60)
+        if in_flight == "response":
+            response = post()
+            assert has_arrived.wait(10)
+        with link.stalled():
+            if in_flight == "request":
+                response = post()
+            may_respond.set()
+            agent.signal(signal.SIGTERM)
+            time.sleep(seconds)
+            assert agent.running
+        assert response.result().body == b"done" and agent.wait(20) == 0

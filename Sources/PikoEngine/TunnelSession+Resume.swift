@@ -26,6 +26,9 @@ extension TunnelSession {
     /// Whether the session has streams, or the peer may have opened one that has not arrived.
     public var isInUse: Bool { raw.map { cuv_yamux_is_in_use($0) } ?? false }
 
+    /// Whether the peer is silent, and the session has neither streams nor last bytes of any to deliver.
+    package var isAbandoned: Bool { raw.map { cuv_yamux_is_abandoned($0) } ?? false }
+
     /// Whether a silence needs a resumption. The peer of a new session may have opened its first stream.
     package var resumesInSilence: Bool { isInUse || raw.map { cuv_yamux_is_new($0) } ?? false }
 

@@ -143,6 +143,9 @@ bool cuv_yamux_is_cut(cuv_yamux *session);
 /// Returns whether the session has streams, or on a client that resumes, had some since its last answered ping. Streams
 /// that carry an idle session do not count. Loop thread only.
 bool cuv_yamux_is_in_use(const cuv_yamux *session);
+/// Returns whether the peer is silent, and the session has neither streams nor last bytes of any to deliver.
+/// Loop thread only.
+bool cuv_yamux_is_abandoned(cuv_yamux *session);
 /// On a client that resumes: returns whether the server may still open streams without a probe. Loop thread only.
 bool cuv_yamux_is_new(const cuv_yamux *session);
 /// Returns whether `connection` is the lowest session below this one, or this one itself. Loop thread only.

@@ -2,6 +2,7 @@
 // Decides whether a session that has lost its connection (a cut) waits for a new one, and continues it there. A cut
 // session counts as silent, so it opens no streams. It waits only while a stream depends on it. resume_session.c keeps
 // the unacknowledged bytes. Loop thread only.
+#include "cuv_tcp.h"
 #include "resume/resume_session.h"
 #include "yamux_lanes.h"
 
@@ -169,6 +170,13 @@ void yamux_take_discard(void *ctx, uint32_t id) {
 bool cuv_yamux_is_cut(cuv_yamux *session) { return outermost_session(session)->is_cut; }
 
 bool cuv_yamux_is_in_use(const cuv_yamux *session) { return session->was_used || has_streams(session); }
+
+bool cuv_yamux_is_abandoned(cuv_yamux *session) {
+    if (!session->silent || session->over || has_streams(session)) return false;
+    const cuv_yamux *outermost = outermost_session(session);
+    if (!outermost->resumes) return cuv_tcp_unacknowledged(outermost->carrier) == 0;
+    return cuv_stream_queued(session->carrier) + unacked_bytes_of_ended_streams(outermost) <= RESUME_QUIET;
+}
 
 bool cuv_yamux_is_new(const cuv_yamux *session) { return session->is_new; }
 

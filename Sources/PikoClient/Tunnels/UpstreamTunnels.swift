@@ -36,6 +36,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// Time for each attempt while TCP connections wait for their forwards.
     private static let missedTimeout: TimeAmount = .seconds(5)
 
+    /// How long an idle tunnel drains if its node is silent. After a brief outage, a request may still arrive.
+    private static let drainSilence: TimeAmount = .seconds(5)
+
     /// That of the last dial.
     private var tokenHash = 0
 
@@ -169,6 +172,12 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         // Its node may be dead, and no stream is worth the wait.
         for tunnel in tunnels where tunnel.session.isCut && tunnel.session.streamCount == 0 {
             tunnel.session.abort()
+        }
+        for tunnel in tunnels {
+            tunnel.timer = Timer(on: loop) { [unowned tunnel] in
+                if tunnel.session.isAbandoned { tunnel.session.abort() } else { tunnel.timer?.arm(Self.drainSilence) }
+            }
+            tunnel.timer?.arm(Self.drainSilence)
         }
     }
 
