@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: MIT
 // Fuzzes the way of a token: the head that carries it, its text, the claims in it, and the URL of a key set. Holds:
 // nothing traps; a token found is part of the head and within its bound; what claims grant is what they say, and only
-// in their time; a cache gives back what it was given, only for the same bytes. Signatures are OpenSSL's and not fuzzed
-// here.
+// in their time; a cache gives back what it was given, only for the same bytes; no claims make the work before the
+// verification slow. Signatures are OpenSSL's and not fuzzed here.
 // fuzz-sources: Sources/PikoTokens/Model/*.swift Sources/PikoTokens/JOSEText.swift Sources/PikoCore/Auth/*.swift
 // fuzz-sources: Sources/PikoCore/HTTP/*.swift Sources/PikoCore/Net/*.swift
 // fuzz-seeds: token.hex http1
+// fuzz-max-input: 12000
 
 @testable import PikoCore
 
@@ -17,7 +18,28 @@ public func fuzzOne(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
     checkHead(bytes)
     checkText(bytes)
     checkPlace(bytes)
+    checkTime(ofClaims: bytes)
     return 0
+}
+
+private let matcher: WorkloadMatcher = {
+    var workload = WorkloadConfiguration()
+    (workload.issuer, workload.audience, workload.subjects) = ("i", "a", ["s"])
+    return WorkloadMatcher([workload])
+}()
+
+/// Does what a loop does with the token of any client. The input is its JSON, which mutations of base64 rarely reach.
+private func checkTime(ofClaims json: [UInt8]) {
+    let token = Array("\(Base64URL.encode(Array(#"{"alg":"RS256"}"#.utf8))).\(Base64URL.encode(json)).AA".utf8)
+    // With sanitizers and without optimization. An input is slow only if it is each time: the machine may be busy.
+    let isFast = (0..<5).contains { _ in
+        let time = ContinuousClock().measure {
+            _ = JOSEText.claimedTenant(of: token)
+            _ = matcher.claims(of: token).map { matcher.hint(for: $0, refusedFor: .unlistedSubject) }
+        }
+        return time < .milliseconds(400)
+    }
+    precondition(isFast, "a slow token")
 }
 
 private func checkHead(_ bytes: [UInt8]) {

@@ -106,6 +106,7 @@ package struct JOSEText {
     /// Header and payload as received, including the dot between them.
     let signed: [UInt8]
     let signature: [UInt8]
+    /// Empty if it must not be decoded. The token then has no claims, and is invalid.
     private let payload: [UInt8]
 
     /// Returns nil if the token does not have three parts in base64url, or if its header is invalid or requires
@@ -114,15 +115,32 @@ package struct JOSEText {
         let parts = token.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
         guard parts.count == 3, parts[0].count <= Self.headerLimit, let head = Base64URL.decode(parts[0]),
             let payload = Base64URL.decode(parts[1]),
-            let signature = Base64URL.decode(parts[2]), !signature.isEmpty
+            let signature = Base64URL.decode(parts[2]), !signature.isEmpty, Self.isCheapToDecode(head)
         else { return nil }
         guard let header = try? JSONDecoder().decode(Header.self, from: Data(head)), header.crit == nil else {
             return nil
         }
         self.header = header
-        self.payload = payload
+        self.payload = Self.isCheapToDecode(payload) ? payload : []
         self.signature = signature
         signed = Array(token[..<parts[1].endIndex])
+    }
+
+    /// `JSONDecoder` hashes all names as strings, and would also read UTF-16, in which this check finds no marks. A
+    /// token is UTF-8 (RFC 7519 7.2).
+    private static func isCheapToDecode(_ json: [UInt8]) -> Bool {
+        if json.allSatisfy({ $0 > 0 && $0 < 0x80 && $0 != UInt8(ascii: "\\") }) { return true }
+
+        var rest = String(decoding: json, as: UTF8.self).unicodeScalars[...]
+        let unescaped = AnyIterator<Unicode.Scalar> {
+            let scalar = rest.popFirst()
+            guard scalar == "\\", rest.first == "u" else { return scalar }
+            let value = UInt32(String(rest.dropFirst().prefix(4)), radix: 16)
+            rest = rest.dropFirst(5)
+            // A surrogate may be half of a mark.
+            return value.flatMap { Unicode.Scalar($0) } ?? "\u{301}"
+        }
+        return !json.contains(0) && !UntrustedText.hasLongRunOfMarks(unescaped)
     }
 
     /// The claim `piko.tenant` of a token that is not verified yet. It only selects the keys.

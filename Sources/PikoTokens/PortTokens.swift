@@ -12,7 +12,8 @@ package final class PortTokens: Sendable {
     /// Authorities that have been created but are not in effect until they are adopted.
     struct Authorities: Sendable {
         fileprivate(set) var own: TokenAuthority?
-        fileprivate(set) var tenants: [String: TokenAuthority] = [:]
+        /// By the bytes of the id, because any client can send one.
+        fileprivate(set) var tenants: [[UInt8]: TokenAuthority] = [:]
         /// Logins of people count, too.
         fileprivate(set) var areForPeople = false
 
@@ -80,9 +81,7 @@ package final class PortTokens: Sendable {
     /// shared table use the port's own keys. A workload names no tenant.
     func authority(tenant: String, token: [UInt8] = []) throws(TokenFault) -> TokenAuthority {
         let current = authorities.withLock { $0 }
-        if tenant.isEmpty, let claims = current.workloads.claims(of: token),
-            let authority = try current.workloads.authority(for: claims, others: current.required)
-        {
+        if tenant.isEmpty, let authority = try current.workloads.authority(for: token, others: current.required) {
             return authority
         }
         if tenant.isEmpty, current.tenants.isEmpty {
@@ -91,10 +90,9 @@ package final class PortTokens: Sendable {
         }
         let claimed = JOSEText.claimedTenant(of: token)
         // The keys of a configured tenant are valid for its own id only.
-        if let claimed, !tenant.isEmpty, claimed != tenant { throw .invalid }
-        guard let found = current.tenants[claimed ?? tenant] ?? (claimed == nil ? nil : current.own) else {
-            throw .unknownTenant
-        }
+        if let claimed, !tenant.isEmpty, !claimed.utf8.elementsEqual(tenant.utf8) { throw .invalid }
+        let id = Array((claimed ?? tenant).utf8)
+        guard let found = current.tenants[id] ?? (claimed == nil ? nil : current.own) else { throw .unknownTenant }
         return found
     }
 
@@ -181,11 +179,12 @@ package final class PortTokens: Sendable {
             // A tenant's `endpoints` confine the tokens of its key set, so they need no claim.
             var section = tenant.auth
             section.requireEndpoints = section.requireEndpoints ?? false
-            new.tenants[tenant.id] = try authority(
-                section, "\(port).tenants[\(index)].auth", insteadOf: old.tenants[tenant.id])
+            let id = Array(tenant.id.utf8)
+            new.tenants[id] = try authority(
+                section, "\(port).tenants[\(index)].auth", insteadOf: old.tenants[id])
         }
 
-        new.workloads = WorkloadAuthorities(workloads, replacing: old.workloads)
+        new.workloads.matcher = WorkloadMatcher(workloads, replacing: old.workloads.matcher)
         for (trust, entries) in Dictionary(grouping: workloads, by: \.trust)
         where entries.contains(where: { !(port == "proxy" ? $0.reach : $0.serve).isEmpty }) {
             var section = AuthConfiguration()

@@ -81,8 +81,8 @@ package struct SignatureKeys: Sendable {
         case unknownKey
     }
 
-    /// Keys of a key set, by key id.
-    private var byID: [String: [SignatureKey]] = [:]
+    /// Keys of a key set, by the bytes of their id.
+    private var byID: [[UInt8]: [SignatureKey]] = [:]
     /// Keys that are configured individually; nil for a key set. They are tried regardless of a token's key id.
     private var configured: [SignatureKey]?
 
@@ -106,7 +106,7 @@ package struct SignatureKeys: Sendable {
     /// A token without a key id is accepted only if the set has a single key.
     private func keys(of id: String?) -> [SignatureKey]? {
         guard let id else { return byID.count == 1 ? byID.values.first : nil }
-        return byID[id]
+        return byID[Array(id.utf8)]
     }
 }
 
@@ -151,7 +151,7 @@ extension SignatureKeys {
         }
         isTruncated = set.keys.count > Self.maximumKeys
         for entry in set.keys.prefix(Self.maximumKeys) {
-            if let key = entry.signatureKey { byID[entry.kid ?? "", default: []].append(key) }
+            if let key = entry.signatureKey { byID[Array((entry.kid ?? "").utf8), default: []].append(key) }
         }
         if byID.isEmpty {
             throw KeyFault(expected: "a key of RSA, P-256, P-384, P-521 or Ed25519, or a secret, in the key set")

@@ -176,14 +176,14 @@ package final class TokenGate {
 
     /// Whether a request's token names the issuer of a workload. It may be forged.
     package func namesWorkloadIssuer(_ head: RequestHead) -> Bool {
-        head.sentToken.flatMap { tokens.workloads.claims(of: $0.token) } != nil
+        head.sentToken.flatMap { tokens.workloads.matcher.claims(of: $0.token) } != nil
     }
 
     /// Advice for a request whose token was refused; nil unless the token names the issuer of a workload.
     package func workloadHint(for head: RequestHead, refusedFor fault: TokenFault?) -> String? {
         guard let fault, let token = head.sentToken?.token else { return nil }
-        let workloads = tokens.workloads
-        return workloads.claims(of: token).flatMap { workloads.hint(for: $0, refusedFor: fault) }
+        let matcher = tokens.workloads.matcher
+        return matcher.claims(of: token).flatMap { matcher.hint(for: $0, refusedFor: fault) }
     }
 
     /// Cancels a verification; its `answer` does not run.

@@ -21,6 +21,13 @@ public struct WorkloadIdentity: Hashable, Sendable {
         one.subject.utf8.elementsEqual(other.subject.utf8) && one.issuer.utf8.elementsEqual(other.issuer.utf8)
             && one.audience.utf8.elementsEqual(other.audience.utf8)
     }
+
+    public func hash(into hasher: inout Hasher) {
+        for var text in [issuer, audience, subject] {
+            text.withUTF8 { hasher.combine(bytes: UnsafeRawBufferPointer($0)) }
+            hasher.combine(text.utf8.count)
+        }
+    }
 }
 
 public struct WorkloadList: Sendable {

@@ -19,7 +19,15 @@ public struct TokenClaims: Sendable, Equatable {
     /// The token as it was sent.
     public var token: [UInt8] = []
 
+    /// The longest SPIFFE ID. OpenID Connect allows 255 bytes.
+    public static let maxSubjectBytes = 2_048
+    public static let maxAudiences = 256
+
     public init() {}
+
+    public static func isOversized(subject: String?, audiences: [String]) -> Bool {
+        subject?.utf8.count ?? 0 > maxSubjectBytes || audiences.count > maxAudiences
+    }
 
     /// Whether a claim that is logged, stored or sent on has a control character. `endpoints` is only compared with
     /// valid names, so one bad entry does not invalidate the others.
@@ -63,14 +71,18 @@ public struct TokenRules: Sendable, Equatable {
         let end = claims.expiry.map { $0 + leeway } ?? .distantFuture
         if let now, now >= end { return .failure(.expired) }
         if let now, let notBefore = claims.notBefore, now < notBefore - leeway { return .failure(.notYetValid) }
+        if TokenClaims.isOversized(subject: claims.bearer.subject, audiences: claims.audience) {
+            return .failure(.oversizedClaim)
+        }
         guard fits(claims) else { return .failure(.otherAudience) }
         guard !claims.hasControlCharacter else { return .failure(.controlCharacter) }
         return .success(TokenGrant(claims, end: end, rules: self, now: now))
     }
 
-    /// Whether the audience and the issuer are the required ones.
+    /// Whether the audience and the issuer are the required ones, byte for byte.
     public func fits(_ claims: TokenClaims) -> Bool {
-        (audience.isEmpty || claims.audience.contains(audience)) && (issuer.isEmpty || claims.issuer == issuer)
+        (audience.isEmpty || claims.audience.contains { $0.utf8.elementsEqual(audience.utf8) })
+            && (issuer.isEmpty || claims.issuer?.utf8.elementsEqual(issuer.utf8) == true)
     }
 }
 

@@ -11,8 +11,8 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     case unsupportedType
     /// The token is unreadable.
     case invalid
-    /// Clients and counters get these four as `invalid`. Only the list of problems shows their `reason`.
-    case badSignature, unknownKey, notYetValid, otherAudience
+    /// Clients and counters get these as `invalid`. Only the list of problems shows their `reason`.
+    case badSignature, unknownKey, notYetValid, otherAudience, oversizedClaim
     case expired
     case unknownTenant
     /// The token is valid, but not for this endpoint.
@@ -41,7 +41,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     /// What a client may learn.
     public var disclosed: TokenFault {
         switch self {
-        case .badSignature, .unknownKey, .notYetValid, .otherAudience: .invalid
+        case .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: .invalid
         case .unlistedSubject, .unlistedAudience, .missingClaim: .notPermitted
         default: self
         }
@@ -54,6 +54,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .unknownKey: "invalid token (its key is not in the JSON Web Key Set)"
         case .notYetValid: "invalid token (not valid yet: its nbf claim is ahead of the node's clock)"
         case .otherAudience: "invalid token (wrong audience or issuer)"
+        case .oversizedClaim: "invalid token (its subject is too long, or it has too many audiences)"
         case .unlistedSubject: "endpoint not permitted (no workload lists the token's subject)"
         case .unlistedAudience: "endpoint not permitted (no workload lists the token's audience)"
         default: text
@@ -70,7 +71,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .missing: "missing authorization"
         case .malformed: "invalid authorization"
         case .unsupportedType: "unsupported auth type"
-        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid token"
+        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: "invalid token"
         case .expired: "expired token"
         case .unknownTenant: "unknown tenant"
         case .notPermitted, .unlistedSubject, .unlistedAudience: "endpoint not permitted"
@@ -90,7 +91,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .missing: "missing"
         case .malformed: "malformed"
         case .unsupportedType: "unsupported_type"
-        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience: "invalid"
+        case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: "invalid"
         case .expired: "expired"
         case .unknownTenant: "unknown_tenant"
         case .notPermitted, .unlistedSubject, .unlistedAudience, .missingClaim: "not_permitted"

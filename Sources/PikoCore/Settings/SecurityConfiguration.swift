@@ -39,10 +39,11 @@ public struct AuthConfiguration: Equatable, Sendable {
 
     /// Whether a token with these claims is accepted if it has the signature of one of the public keys.
     package func mayAccept(issuer: String, audiences: [String]) -> Bool {
+        guard hasPublicKeys else { return false }
         var claims = TokenClaims()
         claims.issuer = issuer
         claims.audience = audiences
-        return hasPublicKeys && TokenRules(self).fits(claims)
+        return TokenRules(self).fits(claims)
     }
 }
 

@@ -34,6 +34,21 @@ public enum UntrustedText {
         return false
     }
 
+    /// Whether the text has more combining marks in a row than any language. Each comparison or hash of a `String`
+    /// sorts them, in quadratic time.
+    public static func hasLongRunOfMarks(_ scalars: some Sequence<Unicode.Scalar>) -> Bool {
+        var run = 0
+        for scalar in scalars {
+            let isMark =
+                !scalar.isASCII
+                && (scalar.properties.canonicalCombiningClass != .notReordered
+                    || scalar.properties.generalCategory == .nonspacingMark)
+            run = isMark ? run + 1 : 0
+            if run > 128 { return true }
+        }
+        return false
+    }
+
     /// The command that revokes a name.
     public static func revokeCommand(_ name: String, swap other: String? = nil) -> String {
         let word = escaped(name, for: .command)

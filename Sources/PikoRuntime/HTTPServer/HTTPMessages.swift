@@ -21,7 +21,7 @@ package struct HTTPRequest: Sendable {
     package init(_ target: String, method: KnownMethod = .get) {
         self.method = method
         self.target = target
-        path = target.prefix { $0 != "?" }.split(separator: "/").map(Self.decoded)
+        path = target.utf8.prefix { $0 != UInt8(ascii: "?") }.split(separator: UInt8(ascii: "/")).map(Self.decoded)
         query = QueryFields(text: target.utf8.drop { $0 != UInt8(ascii: "?") }.dropFirst())
     }
 
@@ -31,8 +31,10 @@ package struct HTTPRequest: Sendable {
     package var isMonitoring: Bool { isHealthCheck || path == ["metrics"] }
 
     /// Decodes percent-encoded text. Invalid text is returned unchanged; it then matches no name.
-    private static func decoded(_ text: Substring) -> String {
-        PercentEncoding.decode(text.utf8).map { String(decoding: $0, as: UTF8.self) } ?? String(text)
+    private static func decoded(_ text: Substring.UTF8View) -> String {
+        let decoded = String(decoding: PercentEncoding.decode(text) ?? Array(text), as: UTF8.self)
+        // Each route compares the segment before the token is checked.
+        return UntrustedText.hasLongRunOfMarks(decoded.unicodeScalars) ? "\u{FFFD}" : decoded
     }
 }
 

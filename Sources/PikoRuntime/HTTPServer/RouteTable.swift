@@ -52,7 +52,7 @@ package struct RouteTable<Handler> {
     /// Finds the request's route. Appends an empty segment to its path if a route counts a final slash as one.
     func match(_ request: inout HTTPRequest) -> Match {
         let padded = request.path + [""]
-        if request.target.prefix(while: { $0 != "?" }).hasSuffix("/"),
+        if request.target.utf8.prefix(while: { $0 != UInt8(ascii: "?") }).last == UInt8(ascii: "/"),
             routes.contains(where: { $0.pattern.matchesEmptySegment && $0.pattern.matches(path: padded) })
         {
             request.path = padded
