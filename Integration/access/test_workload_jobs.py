@@ -4,6 +4,7 @@
 import contextlib
 import os
 import pathlib
+import signal
 import subprocess
 import time
 
@@ -63,11 +64,11 @@ class Runner:
     def read(self, name):
         return yaml.safe_load(FILES[name].replace(AUDIENCE, self.server.node.proxy_url))
 
-    def start(self, script, seconds, env):
+    def start(self, script, seconds, env, **options):
         (self.folder / "migrate.sql").write_text(f"create table done (); select pg_sleep({seconds});")
         path = f"{self.folder}/bin:{postgres_tools()}:{os.environ['PATH']}"
         env = {"PATH": path, "HOME": self.folder, "TMPDIR": self.folder, **env}
-        return subprocess.Popen(["bash", "-eo", "pipefail", "-c", script], cwd=self.folder, env=env)
+        return subprocess.Popen(["bash", "-eo", "pipefail", "-c", script], cwd=self.folder, env=env, **options)
 
 
 def test_the_recipe_for_github_outlives_its_tokens_and_a_failed_renewal(piko, database):
@@ -91,6 +92,22 @@ def test_the_recipe_for_github_outlives_its_tokens_and_a_failed_renewal(piko, da
             assert shell.wait(60) == 0 and held.count(".") == 2
     assert query(database, "select count(*) from done") == "0"
     assert any(line.get("resumed") for line in runner.server.node.lines()), "a token has expired"
+
+
+def test_the_recipe_for_github_closes_its_output_when_it_ends(piko, database):
+    """The runner waits for the end of a step's output."""
+    require("curl", "jq")
+    with Platform() as platform:
+        runner = Runner(piko, database, platform)
+        (runner.folder / "bin/sleep").write_text('#!/bin/sh\necho $$ > sleeping\nexec /bin/sleep "$1"\n')
+        script = runner.read(".github/workflows/migrate.yml")["jobs"]["migrate"]["steps"][-1]["run"]
+        env = {"ACTIONS_ID_TOKEN_REQUEST_URL": f"{platform.url}/token?api-version=2.0",
+               "ACTIONS_ID_TOKEN_REQUEST_TOKEN": "of-the-runner"}
+        shell = runner.start(script, 0, env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        try:
+            assert b"CREATE TABLE" in shell.communicate(timeout=30)[0] and shell.returncode == 0
+        finally:
+            os.kill(int((runner.folder / "sleeping").read_text()), signal.SIGTERM)
 
 
 def test_the_recipe_for_gitlab(piko, database):

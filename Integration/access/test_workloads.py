@@ -7,9 +7,9 @@ import time
 
 import pytest
 from harness.customer import echoes, mirror, session
-from harness.fleet import NEW, OLD, Server, signed_with
+from harness.fleet import DAY, NEW, OLD, Server, signed_with
 from harness.tenants import Backend
-from harness.tokens import bearer, ec_key, forged, token
+from harness.tokens import bearer, ec_key, forged, pem, token
 from harness.usage import eventually
 from harness.workloads import AUDIENCE, JOB, Platform
 from peer.client import fetch
@@ -21,6 +21,7 @@ pytestmark = [
     pytest.mark.plain("the backend of the tests speaks plain HTTP"),
 ]
 POD = "system:serviceaccount:shop:caf\u00e9"
+AKS = "https://westeurope.oic.prod-aks.azure.com/11111111-2222-3333-4444-555555555555/66666666-7777-8888-9999-000000000000/"
 DENIED = (401, "endpoint not permitted")
 INVALID = (401, "invalid token")
 
@@ -80,6 +81,39 @@ def test_only_the_exact_issuer_audience_and_subject_get_the_listed_endpoints(sta
     ):
         assert ask(server, held) == INVALID
     assert ask(server, platform.sign(exp=time.time() - 31)) == (401, "expired token")
+
+
+def test_the_token_of_a_workload_lasts_at_most_seven_days(start, platform):
+    server, now = start(platform.entry(reach=["orders"])), int(time.time())
+    for start_of_life in ({"iat": now}, {"iat": None}, {"iat": now + 20}):
+        assert ask(server, platform.sign(exp=now + 7 * DAY, **start_of_life)) == 200
+    for iat, exp in ((now, 3650), (None, 8), (now - 30 * DAY, 1), (now + 3650 * DAY, 3651)):
+        assert ask(server, platform.sign(iat=iat, exp=now + exp * DAY)) == INVALID, (iat, exp)
+    assert ask(server, token({"iat": now, "exp": now + 3650 * DAY}, NEW)) == 200, "the port's own token"
+    assert "seven days" in fetch(server.node.proxy, "orders", headers=[bearer(platform.sign(exp=now + 8 * DAY))]).body.decode()
+
+
+def test_a_wrong_issuer_is_not_reported_as_a_wrong_signature(start, platform):
+    server = start(platform.entry(reach=["orders"], serve=["shop"]))
+    answer = json.loads(fetch(server.node.proxy, "orders", headers=[bearer(platform.sign(iss=AKS))]).body)
+    assert (answer["error"], answer.get("hint")) == ("invalid token", f'no workload lists the issuer "{AKS}"')
+
+    for held, reason in ((platform.sign(iss=AKS), "no workload lists its issuer"), (token({}, NEW), "matches its signature")):
+        assert reason not in json.dumps(problems(server))
+        # An agent is reported after it has been refused for a second.
+        eventually(lambda held=held, reason=reason:
+                   server.dial(held, "shop", process=str(len(held))) == 401 and reason in json.dumps(problems(server)))
+
+
+def test_the_hint_of_an_agent_shows_a_long_issuer_whole(piko, start, platform):
+    flags = ["--connect.token", platform.sign(iss=AKS), "--connect.url", start().node.upstream_url]
+    assert f"iss {AKS}, aud" in piko.run("agent", "http", "shop", "3000", *flags).log
+
+
+def test_a_port_without_an_issuer_keeps_the_tokens_of_other_issuers(start, platform):
+    key = ec_key()
+    server = start(platform.entry(reach=["orders"]), proxy={"auth": {"ecdsa_public_key": pem(key)}})
+    assert ask(server, token({"iss": AKS}, key, "ES256")) == 200
 
 
 def test_a_workload_is_no_admin_tenant_or_device_whatever_its_claims_say(start, platform):

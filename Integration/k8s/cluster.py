@@ -223,7 +223,7 @@ class Cluster:
             f"--tls-cert-file={api.cert}", f"--tls-private-key-file={api.key}", "--authorization-mode=RBAC",
             f"--token-auth-file={self.write('users.csv', f'{token},admin,admin,system:masters')}",
             f"--service-account-key-file={accounts}", f"--service-account-signing-key-file={accounts}",
-            "--service-account-issuer=https://kubernetes.default.svc", "--service-cluster-ip-range=10.96.0.0/16",
+            "--service-account-issuer=https://kubernetes.default.svc.cluster.local", "--service-cluster-ip-range=10.96.0.0/16",
             "--kubelet-preferred-address-types=InternalIP")
         return self.write("kubeconfig", config)
 

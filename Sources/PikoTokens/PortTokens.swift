@@ -185,6 +185,8 @@ package final class PortTokens: Sendable {
         }
 
         new.workloads.matcher = WorkloadMatcher(workloads, replacing: old.workloads.matcher)
+        new.workloads.otherIssuers = Set(
+            new.required.map(\.configuration).filter(\.hasPublicKeys).map { Array($0.issuer.utf8) })
         for (trust, entries) in Dictionary(grouping: workloads, by: \.trust)
         where entries.contains(where: { !(port == "proxy" ? $0.reach : $0.serve).isEmpty }) {
             var section = AuthConfiguration()

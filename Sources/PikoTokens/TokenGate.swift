@@ -176,10 +176,11 @@ package final class TokenGate {
 
     /// Whether a request's token names the issuer of a workload. It may be forged.
     package func namesWorkloadIssuer(_ head: RequestHead) -> Bool {
-        head.sentToken.flatMap { tokens.workloads.matcher.claims(of: $0.token) } != nil
+        let matcher = tokens.workloads.matcher
+        return head.sentToken.flatMap { matcher.claims(of: $0.token) }.map(matcher.listsIssuer) ?? false
     }
 
-    /// Advice for a request whose token was refused; nil unless the token names the issuer of a workload.
+    /// Advice for a request whose token was refused; nil unless the token may be a workload's.
     package func workloadHint(for head: RequestHead, refusedFor fault: TokenFault?) -> String? {
         guard let fault, let token = head.sentToken?.token else { return nil }
         let matcher = tokens.workloads.matcher

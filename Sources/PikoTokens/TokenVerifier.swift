@@ -58,6 +58,7 @@ package struct TokenVerifier: Sendable {
         guard let identity = sent.identities.first(where: { workloads[$0] != nil }) else {
             return .refused(.unlistedSubject)
         }
+        guard !sent.lastsTooLong(now: now) else { return .refused(.longLifetime) }
 
         var claims = TokenClaims()
         claims.token = token

@@ -10,6 +10,8 @@ import PikoCore
 /// request to a host that the configuration does not name.
 struct WorkloadAuthorities: Sendable {
     var matcher: WorkloadMatcher = WorkloadMatcher()
+    /// The `issuer` of each section of the port that has public keys. An empty one accepts all issuers.
+    var otherIssuers: Set<[UInt8]> = []
     /// By `trust`. Only those that have an entry for this port.
     var authorities: [WorkloadIdentity: TokenAuthority] = [:]
 
@@ -18,6 +20,12 @@ struct WorkloadAuthorities: Sendable {
         -> TokenAuthority?
     {
         guard let claims = matcher.claims(of: token) else { return nil }
+        guard matcher.listsIssuer(of: claims) else {
+            guard otherIssuers.contains([]) || otherIssuers.contains(Array(claims.iss.utf8)) else {
+                throw .unlistedIssuer
+            }
+            return nil
+        }
         guard !claims.isOversized else { throw .oversizedClaim }
 
         if let identity = matcher.identity(in: claims) {

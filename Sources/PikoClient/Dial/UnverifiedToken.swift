@@ -40,7 +40,7 @@ package struct UnverifiedToken {
     private func pikoClaim(_ name: String) -> JSONValue? { claims?["piko"]?[name] }
 
     private static func sanitized(_ claim: String) -> String {
-        UntrustedText.escaped(String(String.UnicodeScalarView(claim.unicodeScalars.prefix(100))), for: .terminal)
+        UntrustedText.escaped(String(String.UnicodeScalarView(claim.unicodeScalars.prefix(255))), for: .terminal)
     }
 
     // MARK: The server

@@ -58,6 +58,7 @@ final class TokenRemovalPolicy: Policy {
         if serviceFields.contains(value, version: gate.tokens.version) { return removeOwnToken(from: request) }
         switch checkToken(in: value) {
         case .granted(let checked): return apply(.success(checked), field: value, to: request)
+        case .refused(.unlistedIssuer): return apply(.failure(.unlistedIssuer), field: value, to: request)
         case .refused: return removeOwnToken(from: request)
         case .unverified(let token): return .wait(gate.makeVerificationLookup(for: token))
         }

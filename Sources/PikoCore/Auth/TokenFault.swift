@@ -12,7 +12,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     /// The token is unreadable.
     case invalid
     /// Clients and counters get these as `invalid`. Only the list of problems shows their `reason`.
-    case badSignature, unknownKey, notYetValid, otherAudience, oversizedClaim
+    case badSignature, unknownKey, notYetValid, otherAudience, oversizedClaim, unlistedIssuer, longLifetime
     case expired
     case unknownTenant
     /// The token is valid, but not for this endpoint.
@@ -42,6 +42,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
     public var disclosed: TokenFault {
         switch self {
         case .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: .invalid
+        case .unlistedIssuer, .longLifetime: .invalid
         case .unlistedSubject, .unlistedAudience, .missingClaim: .notPermitted
         default: self
         }
@@ -55,6 +56,8 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .notYetValid: "invalid token (not valid yet: its nbf claim is ahead of the node's clock)"
         case .otherAudience: "invalid token (wrong audience or issuer)"
         case .oversizedClaim: "invalid token (its subject is too long, or it has too many audiences)"
+        case .unlistedIssuer: "invalid token (no workload lists its issuer)"
+        case .longLifetime: "invalid token (the token of a workload lasts over seven days)"
         case .unlistedSubject: "endpoint not permitted (no workload lists the token's subject)"
         case .unlistedAudience: "endpoint not permitted (no workload lists the token's audience)"
         default: text
@@ -72,6 +75,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .malformed: "invalid authorization"
         case .unsupportedType: "unsupported auth type"
         case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: "invalid token"
+        case .unlistedIssuer, .longLifetime: "invalid token"
         case .expired: "expired token"
         case .unknownTenant: "unknown tenant"
         case .notPermitted, .unlistedSubject, .unlistedAudience: "endpoint not permitted"
@@ -92,6 +96,7 @@ public enum TokenFault: UInt8, Error, Sendable, CaseIterable {
         case .malformed: "malformed"
         case .unsupportedType: "unsupported_type"
         case .invalid, .badSignature, .unknownKey, .notYetValid, .otherAudience, .oversizedClaim: "invalid"
+        case .unlistedIssuer, .longLifetime: "invalid"
         case .expired: "expired"
         case .unknownTenant: "unknown_tenant"
         case .notPermitted, .unlistedSubject, .unlistedAudience, .missingClaim: "not_permitted"

@@ -23,6 +23,15 @@ struct WorkloadClaims: Decodable {
 
     var isOversized: Bool { TokenClaims.isOversized(subject: sub, audiences: aud?.values ?? []) }
 
+    /// Whether the token lasts over seven days. A pod chooses the lifetime of its token, which would outlive the pod.
+    func lastsTooLong(now: WallTime?) -> Bool {
+        let start: Double? = iat ?? nbf
+        // The issuer's clock may be ahead, but a start far in the future must not extend the token.
+        let latestStart: Double? = now.map { Double($0.wholeUnixSeconds) + 3_600 }
+        guard let exp, let start = [start, latestStart].compactMap(\.self).min() else { return false }
+        return exp - start > 7 * 86_400
+    }
+
     /// One for each audience.
     var identities: [WorkloadIdentity] {
         (aud?.values ?? []).map { WorkloadIdentity(issuer: iss, audience: $0, subject: sub ?? "") }
@@ -42,11 +51,10 @@ struct WorkloadMatcher: Sendable {
         issuers = Set(workloads.map { Array($0.issuer.utf8) }).union(old?.issuers ?? [])
     }
 
-    /// The unverified claims of a token that names the issuer of a workload; nil for other tokens.
-    func claims(of token: [UInt8]) -> WorkloadClaims? {
-        guard !issuers.isEmpty, let claims = WorkloadClaims(JOSEText(token)) else { return nil }
-        return issuers.contains(Array(claims.iss.utf8)) ? claims : nil
-    }
+    /// The unverified claims of a token that a platform may have signed; nil if there are no workloads.
+    func claims(of token: [UInt8]) -> WorkloadClaims? { issuers.isEmpty ? nil : WorkloadClaims(JOSEText(token)) }
+
+    func listsIssuer(of claims: WorkloadClaims) -> Bool { issuers.contains(Array(claims.iss.utf8)) }
 
     /// The identity with a listed subject, or else one with a listed audience.
     func identity(in claims: WorkloadClaims) -> WorkloadIdentity? {
@@ -61,6 +69,9 @@ struct WorkloadMatcher: Sendable {
             "\"\(UntrustedText.escaped(String(claim.unicodeScalars.prefix(255)), for: .terminal))\""
         }
 
+        guard listsIssuer(of: claims) else {
+            return fault == .unlistedIssuer ? "no workload lists the issuer \(quoted(claims.iss))" : nil
+        }
         if claims.isOversized {
             return "a token can have \(TokenClaims.maxAudiences) audiences, and a subject of "
                 + "\(TokenClaims.maxSubjectBytes) bytes"
@@ -73,6 +84,7 @@ struct WorkloadMatcher: Sendable {
         case .unlistedSubject: "no workload lists the subject \(quoted(identity.subject))"
         case .notPermitted: "check reach or serve in the workload of the subject \(quoted(identity.subject))"
         case .expired: "rewrite the token file with a new token from the platform before the old one expires"
+        case .longLifetime: "the token of a workload may last seven days; for a pod, lower expirationSeconds"
         case .invalid where claims.exp == nil: "the token of a workload needs the claim exp"
         case .unknownKey: "the token's key is not among those that the node has of \(quoted(identity.issuer))"
         case .keysUnavailable: "the node could not fetch the keys of the issuer \(quoted(identity.issuer))"

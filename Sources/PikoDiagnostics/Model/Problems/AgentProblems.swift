@@ -316,7 +316,8 @@ extension ClusterProblemList {
         case .expired: "If the node's clock is right, give the agent a new token."
         case .missing: "If the agent has a token, a proxy removes its header. Otherwise create one with 'piko token'."
         case .unknownTenant: "Run 'piko server tenant add', or check upstream.tenants and connect.tenant_id."
-        case .unlistedSubject, .unlistedAudience: "Add the agent to workloads. The audit log has its claims."
+        case .unlistedIssuer, .unlistedSubject, .unlistedAudience:
+            "Add the agent to workloads. The audit log has its claims."
         case .missingClaim: "Add the claim to the issuer's tokens, or set upstream.auth.require_endpoints to false."
         case .notPermitted: "Give the agent a token for these endpoints, or remove the listeners."
         default: ""
