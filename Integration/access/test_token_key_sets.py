@@ -6,11 +6,13 @@ import contextlib
 import json
 import signal
 import threading
+import time
 
 import pytest
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from harness.durations import timed
 from harness.ports import free_port
 from harness.tokens import SECRET, Issuer, bearer, ec_key, key_set, part, rsa_key, token
 from harness.usage import eventually
@@ -293,18 +295,58 @@ def test_a_file_is_read_again_when_it_changes(site, tmp_path):
     eventually(lambda: ask(signed(C, "c")).status == 200, 10)
 
 
-def test_keys_of_unknown_types_are_skipped(site, tmp_path):
+def test_keys_of_unknown_types_are_skipped_and_logged(site, tmp_path):
     file = tmp_path / "keys.json"
     keys = json.loads(key_set(a=A))["keys"]
     odd = [
         {"kty": "OKP", "crv": "Ed448", "kid": "o", "x": "AA"},
         {"kty": "RSA", "kid": "small", "n": part(b"\x80" * 64), "e": "AQAB"},
+        {**keys[0], "kid": "sealing", "use": "enc"},
         7,
         None,
         {},
     ]
     file.write_text(json.dumps({"keys": odd + keys, "more": 1}))
-    assert site(f"file://{file}")(signed(A, "a")).status == 200
+    ask = site(f"file://{file}")
+    assert ask(signed(A, "a")).status == 200
+    ask.node.wait_line(lambda line: line["msg"] == "key set read")
+    skipped = [(line["kid"], line["level"]) for line in ask.node.lines() if line["msg"] == "key skipped"]
+    assert skipped == [("o", "warn"), ("small", "warn"), ("sealing", "info"), *[("", "warn")] * 3]
+
+
+def test_numbers_of_a_key_may_have_padding_but_a_token_may_not(site):
+    keys = json.loads(key_set(a=A, b=B))["keys"]
+    padded = [key | {name: key[name] + "=" * (-len(key[name]) % 4) for name in "nxy" if name in key} for key in keys]
+    with Issuer(json.dumps({"keys": padded}).encode()) as issuer:
+        ask = site(issuer.url)
+        assert ask(signed(A, "a")).body == ask(signed(B, "b")).body == b"hello"
+        assert ask(signed(A, "a") + "==").status == 401
+
+
+def test_a_redirect_is_followed_but_not_from_https_to_http_and_not_forever(site, authority):
+    with Issuer(key_set(a=A), tls=authority.server_context(authority.identity())) as issuer, Issuer(key_set(b=B)) as plain:
+        issuer.redirects = {"/keys/?tenant=1": "/moved", "/moved": issuer.url.replace("keys", "new")}
+        ask = site(issuer.url, env={"SSL_CERT_FILE": authority.roots})
+        assert ask(signed(A, "a")).body == b"hello" and issuer.reads == 3
+
+        for location, reason in ((plain.url, "expected a redirect to an https URL"), ("moved", "more than 10 redirects")):
+            issuer.redirects["/moved"] = location
+            ask.node.signal(signal.SIGHUP)
+            ask.node.wait_line(lambda line, reason=reason: line["msg"] == "key set not read" and reason in line["error"])
+        assert plain.reads == 0 and ask(signed(A, "a", iss="kept")).status == 200
+
+
+@timed(1)
+def test_a_set_of_too_many_keys_is_refused_at_once(site, piko, tmp_path, limit):
+    file, [key] = tmp_path / "keys.json", json.loads(key_set(b=B))["keys"]
+    file.write_text(json.dumps({"keys": [{**key, "kid": str(number)} for number in range(1024)]}))
+    assert site(f"file://{file}")(signed(B, "1023")).status == 200
+
+    file = tmp_path / "empty.json"
+    file.write_text(json.dumps({"keys": [key, *[{}] * 340_000]}, separators=(",", ":")))
+    begin = time.monotonic()
+    done = piko.run("server", "--config.check", "--proxy.auth.jwks.endpoint", f"file://{file}", timeout=60)
+    assert "expected a key set of at most 1024 keys" in done.log and time.monotonic() - begin < limit
 
 
 def test_agents_and_operators_are_verified_by_sets_too(piko):

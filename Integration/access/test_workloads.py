@@ -148,6 +148,19 @@ def test_clusters_with_one_issuer_name_have_their_own_keys(start, tmp_path):
         assert (one.fetches, two.fetches) == (0, 1)
 
 
+def test_all_audiences_and_ports_share_one_fetch_of_an_issuers_keys(start, platform):
+    entries = [platform.entry(f"job{n}", audience=str(n), reach=["orders"], serve=["shop"]) for n in range(20)]
+    server = start(*entries[:10])
+    assert ask(server, platform.sign(aud="9")) == 200 and server.dial(platform.sign(aud="0"), "shop") == 101
+    assert platform.fetches == 2, "the metadata and the keys"
+
+    server.configure(workloads=entries[10:])
+    eventually(lambda: ask(server, platform.sign(aud="19")) == 200 and platform.fetches == 4)
+    platform.rotate()
+    assert server.dial(platform.sign(aud="10"), "shop") == 101 and ask(server, platform.sign(aud="19")) == 200
+    assert platform.fetches == 6
+
+
 def test_a_port_keeps_its_own_audience_at_the_issuer_of_a_workload(start, platform):
     own = {"jwks": {"endpoint": f"{platform.url}/keys"}, "issuer": platform.url, "audience": "clients"}
     server = start(platform.entry(reach=["orders"]), proxy={"auth": own})

@@ -115,6 +115,7 @@ class Issuer:
 
     def __init__(self, answer=b"{}", port=0, chunked=False, tls=None, media="application/json"):
         self.answer, self.reads, self.status, self.chunked, self.gate = answer, 0, 200, chunked, None
+        self.redirects = {}  # the location, by the request's target
         issuer = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -122,6 +123,11 @@ class Issuer:
 
             def do_GET(self):
                 issuer.reads += 1
+                if self.path in issuer.redirects:
+                    self.send_response(302)
+                    self.send_header("location", issuer.redirects[self.path])
+                    self.send_header("content-length", "0")
+                    return self.end_headers()
                 if issuer.gate:
                     issuer.gate.wait(60)
                 accepted = [part.split(";")[0].strip() for part in self.headers["accept"].split(",")]

@@ -32,54 +32,87 @@ package final class KeySetSource {
         }
     }
 
+    /// An authority that verifies with these keys.
+    struct Subscriber {
+        /// The section's name, for the log.
+        let name: String
+        /// The label under which a failed read is counted.
+        let port: String
+        let onFailure: (_ reason: String) -> Void
+        /// Called with the keys if they have changed, or with nil when the read has ended that a token waits for.
+        let onEnd: (SignatureKeys?) -> Void
+    }
+
     /// Time between checks whether the file has changed.
     private static let lookInterval: TimeAmount = .seconds(1)
     private static let longest = 1 << 20
+    /// As in Piko 0.9.
+    private static let maxRedirects = 10
 
     private let source: Origin
     private let timeout: TimeAmount
-    private let name: String
     private let log: Log
+    private let failures: Counter
     private let loop: EventLoop
-    /// Called when a read has ended: with the keys if they have changed, otherwise with nil. Waiting tokens can then be
-    /// judged.
-    private let onEnd: (SignatureKeys?) -> Void
-    private let onFailure: (_ reason: String) -> Void
+    private var subscribers: [ObjectIdentifier: Subscriber] = [:]
+    /// The subscribers with a token that waits for the end of a read.
+    private var waiting: Set<ObjectIdentifier> = []
+    /// That of the latest subscriber.
+    private var name = ""
+    /// The last keys, and why the last read has failed, for later subscribers.
+    private var keys: SignatureKeys?
+    private var failure: String?
     private var refresh: KeySetRefresh
     private var timer: Timer?
     private var lookTimer: Timer?
     private var exchange: HTTPClient?
     private var stamp: FileStamp?
     private var lastText: Data?
+    private var reportedText: Data?
     private var isOver = false
+    /// The end of `timeout` for the current fetch, with its redirects.
+    private var deadline = Deadline.distantPast
 
-    init(
-        _ source: Origin, _ configuration: JWKSConfiguration, name: String, log: Log, on loop: EventLoop,
-        onFailure: @escaping (String) -> Void, onEnd: @escaping (SignatureKeys?) -> Void
-    ) {
+    init(_ source: Origin, _ configuration: JWKSConfiguration, log: Log, failures: Counter, on loop: EventLoop) {
         self.source = source
-        self.name = name
         self.log = log
+        self.failures = failures
         self.loop = loop
-        self.onFailure = onFailure
-        self.onEnd = onEnd
         timeout = TimeAmount(configuration.timeout)
         refresh = KeySetRefresh(age: TimeAmount(configuration.cacheTTL))
     }
 
-    func start() {
+    /// The first subscriber starts the reading.
+    func add(_ subscriber: Subscriber, as id: ObjectIdentifier) {
+        assert(!isOver, "a source ends with its last subscriber")
+        subscribers[id] = subscriber
+        name = subscriber.name
+        if let keys { subscriber.onEnd(keys) }
+        if let failure { subscriber.onFailure(failure) }
+        guard subscribers.count == 1 else { return }
+
         timer = Timer(on: loop) { [unowned self] in tell(.due) }
         if case .configured(.file(let path)) = source { watch(path) }
         tell(.started)
     }
 
-    /// A token is waiting for a key that is not in the set.
-    func keyIsUnknown() { tell(.unknownKey) }
+    /// Returns whether that was the last subscriber, which ends the reading.
+    func remove(_ id: ObjectIdentifier) -> Bool {
+        subscribers[id] = nil
+        if subscribers.isEmpty { end() }
+        return isOver
+    }
+
+    /// A subscriber's token is waiting for a key that is not in the set.
+    func keyIsUnknown(to id: ObjectIdentifier) {
+        waiting.insert(id)
+        tell(.unknownKey)
+    }
 
     /// Reads the key set now, because the operator requested a reload.
     func readAgain() { tell(.changed) }
 
-    func end() {
+    private func end() {
         isOver = true
         timer = nil
         lookTimer = nil
@@ -93,7 +126,7 @@ package final class KeySetSource {
             switch directive {
             case .read: read()
             case .wait(let delay): timer?.arm(delay)
-            case .settle: onEnd(nil)
+            case .settle: for id in Swift.exchange(&waiting, with: []) { subscribers[id]?.onEnd(nil) }
             }
         }
     }
@@ -115,7 +148,8 @@ package final class KeySetSource {
     }
 
     /// Calls `completion` with the content, or ends the read with a failure.
-    private func fetch(_ location: KeySetLocation, completion: @escaping (Data) -> Void) {
+    private func fetch(_ location: KeySetLocation, redirects: Int = 0, completion: @escaping (Data) -> Void) {
+        if redirects == 0 { deadline = loop.now + timeout }
         switch location {
         case .file(let path):
             switch Self.text(of: path) {
@@ -123,14 +157,16 @@ package final class KeySetSource {
             case .failure(let failure): fail(failure.reason)
             }
         case .page(let url, let target):
-            var request = HTTPClientRequest(url: url, target: target, timeout: timeout)
+            var request = HTTPClientRequest(url: url, target: target, timeout: max(deadline, loop.now) - loop.now)
             request.longest = Self.longest
             do throws(ConfigurationError) {
                 request.proxy = try ProxyEnvironment.process.proxy(for: url)
             } catch {
                 return fail(error.message)
             }
-            exchange = HTTPClient(request, on: loop) { [weak self] in self?.didAnswer($0, completion: completion) }
+            exchange = HTTPClient(request, on: loop) { [weak self] in
+                self?.didAnswer($0, from: location, redirects: redirects, completion: completion)
+            }
             exchange?.start()
         }
     }
@@ -144,34 +180,63 @@ package final class KeySetSource {
         }
     }
 
-    private func didAnswer(_ answer: Result<HTTPClientResponse, HTTPClientError>, completion: (Data) -> Void) {
+    private func didAnswer(
+        _ answer: Result<HTTPClientResponse, HTTPClientError>, from location: KeySetLocation, redirects: Int,
+        completion: @escaping (Data) -> Void
+    ) {
         exchange = nil
         switch answer {
         case .success(let response) where response.status == 200: completion(Data(response.body))
-        case .success(let response): fail("status \(response.status)")
+        case .success(let response):
+            guard [301, 302, 303, 307, 308].contains(response.status), let text = response.fields["location"] else {
+                return fail("status \(response.status)")
+            }
+            guard redirects < Self.maxRedirects else { return fail("more than \(Self.maxRedirects) redirects") }
+            guard let next = location.following(redirect: text) else {
+                return fail("expected a redirect to an https URL, got \(ConfigurationError.quoted(text))")
+            }
+            fetch(next, redirects: redirects + 1, completion: completion)
         case .failure(let failure): fail(failure.reason)
         }
     }
 
     private func didRead(_ text: Data) {
+        failure = nil
         guard text != lastText else { return tell(.read) }
         do throws(KeyFault) {
             let keys = try SignatureKeys(keySet: text)
+            self.keys = keys
             lastText = text
-            if keys.isTruncated { log.recordLimitReached(.keySetKeys) { $0.add("section", name) } }
+            report(keys.skipped, in: text)
             log.info("key set read") {
                 $0.add("section", name)
                 $0.add("keys", keys.count)
             }
-            onEnd(keys)
+            for subscriber in subscribers.values { subscriber.onEnd(keys) }
             tell(.read)
         } catch {
+            report(error.skipped, in: text)
             fail("expected \(error.expected)")
         }
     }
 
+    /// Logs the keys once for each content, because a set without usable keys is read again and again.
+    private func report(_ skipped: [SkippedKey], in text: Data) {
+        guard Swift.exchange(&reportedText, with: text) != text else { return }
+        for key in skipped {
+            let fields: (inout LogLine) -> Void = { [name] in
+                $0.add("section", name)
+                $0.add("kid", String(key.id.unicodeScalars.prefix(255)))
+                $0.add("reason", key.reason.rawValue)
+            }
+            if key.reason == .otherUse { log.info("key skipped", fields) } else { log.warn("key skipped", fields) }
+        }
+    }
+
     private func fail(_ reason: String) {
-        onFailure(reason)
+        failure = reason
+        for subscriber in subscribers.values { subscriber.onFailure(reason) }
+        for port in Set(subscribers.values.map(\.port)) { failures.increment(port) }
         log.warn("key set not read") {
             $0.add("section", name)
             $0.add("error", reason)

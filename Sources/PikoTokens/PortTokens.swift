@@ -31,7 +31,7 @@ package final class PortTokens: Sendable {
     package let callers: SigningSecretUsageTracker?
     package let longLived = LongLivedTokenTracker()
     private let vouchers = Mutex<(any TokenVoucherSource)?>(nil)
-    private let log: Log
+    private let sources: KeySetSources
     private let authorities = Mutex(Authorities())
     private let asks = Atomic<Bool>(false)
     private let changes = Count()
@@ -53,13 +53,12 @@ package final class PortTokens: Sendable {
         port: String, _ auth: AuthConfiguration, tenants: [TenantConfiguration] = [], areForPeople: Bool = false,
         workloads: [WorkloadConfiguration] = [],
         visitors: AuthenticatedPrincipalTracker = AuthenticatedPrincipalTracker(),
-        counters: TokenCounters = TokenCounters(),
-        log: Log
+        counters: TokenCounters = TokenCounters(), sources: KeySetSources
     ) throws(ConfigurationError) {
         self.port = port
         self.visitors = visitors
         callers = port == "upstream" ? nil : SigningSecretUsageTracker()
-        self.log = log
+        self.sources = sources
         self.counters = counters
         install(try make(auth, tenants, areForPeople: areForPeople, workloads: workloads))
     }
@@ -144,25 +143,20 @@ package final class PortTokens: Sendable {
     /// Puts new keys, rules and tenants into effect. Control loop only.
     func adopt(_ new: Authorities, on loop: EventLoop) {
         // Start the new authorities first, so that tokens can wait for their key sets.
-        for authority in new.all { authority.start(on: loop) }
+        for authority in new.all { authority.start(on: loop, sources: sources, port: port) }
         let old = install(new)
         let kept = Set(new.all.map(ObjectIdentifier.init))
-        for authority in old.all where !kept.contains(ObjectIdentifier(authority)) { authority.end() }
-    }
-
-    /// Reads all key sets now, because they may have changed. Control loop only.
-    func readAgain() {
-        for authority in authorities.withLock({ $0.all }) { authority.readAgain() }
+        for authority in old.all where !kept.contains(ObjectIdentifier(authority)) { authority.end(sources: sources) }
     }
 
     /// Starts reading key sets. Control loop only.
     func start(on loop: EventLoop) {
-        for authority in authorities.withLock({ $0.all }) { authority.start(on: loop) }
+        for authority in authorities.withLock({ $0.all }) { authority.start(on: loop, sources: sources, port: port) }
     }
 
     /// Stops reading key sets. Control loop only.
     func end() {
-        for authority in authorities.withLock({ $0.all }) { authority.end() }
+        for authority in authorities.withLock({ $0.all }) { authority.end(sources: sources) }
     }
 
     /// Creates the authorities of a configuration, for `adopt`. An authority with an unchanged configuration is reused,
@@ -206,13 +200,10 @@ package final class PortTokens: Sendable {
         throws(ConfigurationError) -> TokenAuthority
     {
         if let old, old.configuration == auth { return old }
-        let (changes, failures, port) = (changes, counters.failures, port)
         return try TokenAuthority(
-            auth, name: name, insteadOf: old, log: log, onKeys: { changes.advance() },
+            auth, name: name, insteadOf: old, onKeys: { [changes] in changes.advance() },
             onFailure: { [lastFailure] reason in
-                guard auth.workloads.isEmpty else { return failures.increment("workloads") }
-                lastFailure.text.withLock { $0 = reason }
-                failures.increment(port)
+                if auth.workloads.isEmpty { lastFailure.text.withLock { $0 = reason } }
             })
     }
 
@@ -249,19 +240,22 @@ package final class NodeTokens: Sendable {
     package let admin: PortTokens
     package let counters = TokenCounters()
     package let signing: SigningKeyFingerprints
+    private let sources: KeySetSources
 
     /// - Throws: an error that names the key, if a configured key is invalid.
     package init(_ configuration: ServerConfiguration, log: Log) throws(ConfigurationError) {
         let log = log.named("auth")
         signing = SigningKeyFingerprints(log: log)
         let (visitors, counters) = (visitors, counters)
+        let sources = KeySetSources(log: log, failures: counters.failures)
+        self.sources = sources
         func tokens(
             _ port: String, _ auth: AuthConfiguration, _ tenants: [TenantConfiguration] = [], areForPeople: Bool = false
         ) throws(ConfigurationError) -> PortTokens {
             try PortTokens(
                 port: port, auth, tenants: tenants, areForPeople: areForPeople,
                 workloads: port == "admin" ? [] : configuration.workloads, visitors: visitors, counters: counters,
-                log: log)
+                sources: sources)
         }
         proxy = try tokens("proxy", configuration.proxy.auth)
         upstream = try tokens("upstream", configuration.upstream.auth, configuration.upstream.tenants)
@@ -291,7 +285,7 @@ package final class NodeTokens: Sendable {
     package func start(on loop: EventLoop) { for port in all { port.start(on: loop) } }
 
     /// Control loop only.
-    package func readAgain() { for port in all { port.readAgain() } }
+    package func readAgain() { sources.readAgain() }
 
     package func end() { for port in all { port.end() } }
 }

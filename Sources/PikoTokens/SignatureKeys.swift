@@ -15,6 +15,19 @@ import PikoEngine
 package struct KeyFault: Error {
     /// What was expected, for a log line.
     package let expected: String
+    var skipped: [SkippedKey] = []
+}
+
+/// A key of a key set that verifies no token.
+struct SkippedKey: Sendable {
+    enum Reason: String, Error {
+        case otherUse = "it is not for signatures"
+        case unsupported = "expected RSA of 2048 bits or more, P-256, P-384, P-521, Ed25519 or a secret, in base64url"
+        case otherAlgorithm = "its alg does not fit its type or length"
+    }
+
+    let id: String
+    let reason: Reason
 }
 
 /// One key and the algorithms that it verifies.
@@ -86,8 +99,7 @@ package struct SignatureKeys: Sendable {
     /// Keys that are configured individually; nil for a key set. They are tried regardless of a token's key id.
     private var configured: [SignatureKey]?
 
-    /// Whether the key set has more keys than were read.
-    private(set) var isTruncated = false
+    private(set) var skipped: [SkippedKey] = []
 
     /// The number of key ids in the key set.
     var count: Int { byID.count }
@@ -141,20 +153,25 @@ extension SignatureKeys {
         configured = keys
     }
 
-    private static let maximumKeys = FixedLimit.keySetKeys.value
-
     /// The keys of a JSON Web Key Set (RFC 7517 5) that verify signatures. Keys of other kinds and for other uses are
     /// skipped.
     package init(keySet text: Data) throws(KeyFault) {
         guard let set = try? JSONDecoder().decode(KeySetText.self, from: text) else {
             throw KeyFault(expected: "a JSON Web Key Set")
         }
-        isTruncated = set.keys.count > Self.maximumKeys
-        for entry in set.keys.prefix(Self.maximumKeys) {
-            if let key = entry.signatureKey { byID[Array((entry.kid ?? "").utf8), default: []].append(key) }
+        guard let entries = set.keys else {
+            throw KeyFault(expected: "a key set of at most \(KeySetText.maxKeys) keys")
+        }
+        for entry in entries {
+            let id = entry.kid ?? ""
+            switch entry.signatureKey {
+            case .success(let key): byID[Array(id.utf8), default: []].append(key)
+            case .failure(let reason): skipped.append(SkippedKey(id: id, reason: reason))
+            }
         }
         if byID.isEmpty {
-            throw KeyFault(expected: "a key of RSA, P-256, P-384, P-521 or Ed25519, or a secret, in the key set")
+            throw KeyFault(
+                expected: "a key of RSA, P-256, P-384, P-521 or Ed25519, or a secret, in the key set", skipped: skipped)
         }
     }
 }
@@ -177,14 +194,20 @@ private struct KeySetText: Decodable {
 
         var kid: String? { texts[.kid] }
 
-        private func bytes(_ name: Name) -> [UInt8] { texts[name].flatMap { Base64URL.decode($0.utf8) } ?? [] }
+        /// Some issuers pad their numbers, against RFC 7515 2, and Piko 0.9 accepts that.
+        private func bytes(_ name: Name) -> [UInt8] {
+            var text = Array((texts[name] ?? "").utf8)
+            while text.last == UInt8(ascii: "=") { text.removeLast() }
+            return Base64URL.decode(text) ?? []
+        }
 
-        /// Returns nil if the key is of another kind, for another use, or for an algorithm that its kind does not have.
-        var signatureKey: SignatureKey? {
-            guard texts[.use] != "enc", operations?.contains("verify") ?? true else { return nil }
-            guard var key = texts[.kty] == "oct" ? secretKey : publicKey.map(SignatureKey.init) else { return nil }
+        var signatureKey: Result<SignatureKey, SkippedKey.Reason> {
+            guard texts[.use] != "enc", operations?.contains("verify") ?? true else { return .failure(.otherUse) }
+            guard var key = texts[.kty] == "oct" ? secretKey : publicKey.map(SignatureKey.init) else {
+                return .failure(.unsupported)
+            }
             if let name = texts[.alg] { key.algorithms.removeAll { $0 != TokenAlgorithm(name: name) } }
-            return key.algorithms.isEmpty ? nil : key
+            return key.algorithms.isEmpty ? .failure(.otherAlgorithm) : .success(key)
         }
 
         /// A secret must be at least as long as the digest (RFC 7518 3.2).
@@ -207,5 +230,16 @@ private struct KeySetText: Decodable {
         }
     }
 
-    let keys: [Entry]
+    private enum Field: CodingKey { case keys }
+
+    static let maxKeys = 1_024
+
+    /// nil if there are too many. They are counted before any is decoded.
+    let keys: [Entry]?
+
+    init(from decoder: any Decoder) throws {
+        let fields = try decoder.container(keyedBy: Field.self)
+        let count = try fields.nestedUnkeyedContainer(forKey: .keys).count ?? 0
+        keys = count > Self.maxKeys ? nil : try fields.decode([Entry].self, forKey: .keys)
+    }
 }

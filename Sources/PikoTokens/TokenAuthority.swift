@@ -56,7 +56,6 @@ final class TokenAuthority: Sendable {
 
     let name: String
     let configuration: AuthConfiguration
-    private let log: Log
     private let state: Mutex<State>
     private let queue = DispatchQueue(label: "piko.tokens")
     /// Called when the keys have changed, which invalidates cached answers.
@@ -72,13 +71,11 @@ final class TokenAuthority: Sendable {
     ///   - onFailure: called on the control loop when the key set could not be read.
     /// - Throws: an error that names the key, if a configured key is invalid.
     init(
-        _ configuration: AuthConfiguration, name: String, insteadOf old: TokenAuthority? = nil, log: Log,
-        maxInLine: Int = most,
+        _ configuration: AuthConfiguration, name: String, insteadOf old: TokenAuthority? = nil, maxInLine: Int = most,
         onKeys: @escaping @Sendable () -> Void, onFailure: @escaping @Sendable (String) -> Void
     ) throws(ConfigurationError) {
         self.name = name
         self.configuration = configuration
-        self.log = log
         self.onKeys = onKeys
         self.onFailure = onFailure
         let origin = KeySetSource.Origin(configuration)
@@ -189,7 +186,9 @@ final class TokenAuthority: Sendable {
         switch state.withLock({ $0.hold(number, judgedBy: keySet) }) {
         case .again: nil
         case .refused(let fault): fault
-        case .waits(let source): source.post { [self] in if isAwaited { $0.keyIsUnknown() } } ? nil : faultOfUnknownKey
+        case .waits(let source):
+            source.post { [self] in if isAwaited { $0.keyIsUnknown(to: ObjectIdentifier(self)) } }
+                ? nil : faultOfUnknownKey
         }
     }
 
@@ -198,32 +197,29 @@ final class TokenAuthority: Sendable {
 
     // MARK: The key set
 
-    /// Starts reading the key set, if one is configured and not being read already. Control loop only.
-    func start(on loop: EventLoop) {
-        guard let origin = KeySetSource.Origin(configuration), state.withLock({ $0.source == nil }) else { return }
-        let bound = LoopBound<KeySetSource>(on: loop)
-        let source = KeySetSource(origin, configuration.jwks, name: name, log: log, on: loop) { [weak self] reason in
+    /// Starts using the key set, if one is configured and not in use already. Control loop only.
+    func start(on loop: EventLoop, sources: KeySetSources, port: String) {
+        guard state.withLock({ $0.source == nil }), let source = sources.source(for: configuration, on: loop) else {
+            return
+        }
+        state.withLock { $0.source = source }
+        let label = configuration.workloads.isEmpty ? port : "workloads"
+        let subscriber = KeySetSource.Subscriber(name: name, port: label) { [weak self] reason in
             self?.state.withLock { $0.failure = reason }
             self?.onFailure(reason)
         } onEnd: { [weak self] in
             self?.take($0)
         }
-        bound.value = source
-        state.withLock { $0.source = bound }
-        source.start()
+        source.value?.add(subscriber, as: ObjectIdentifier(self))
     }
 
-    /// Reads the key set now; the current keys stay in use until then. Control loop only.
-    func readAgain() { state.withLock { $0.source }?.value?.readAgain() }
-
-    /// Stops reading the key set. Control loop only.
-    func end() {
+    /// Stops using the key set. Control loop only.
+    func end(sources: KeySetSources) {
         let source = state.withLock { state in
             defer { state.source = nil }
             return state.source
         }
-        source?.value?.end()
-        source?.value = nil
+        if source != nil { sources.unsubscribe(ObjectIdentifier(self), from: configuration) }
         settle()
     }
 

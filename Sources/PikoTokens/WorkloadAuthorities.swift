@@ -5,9 +5,9 @@ import PikoCore
 
 /// The authorities of `workloads` on one port.
 ///
-/// Each pair of issuer and audience has an authority with its own keys and queue, so an issuer that is down delays no
-/// other token. The unverified claims only select that authority, which then checks them itself. A token never causes a
-/// request to a host that the configuration does not name.
+/// Each pair of issuer and audience has an authority with its own queue, so an issuer that is down delays no other
+/// token. The unverified claims only select that authority, which then checks them itself. A token never chooses the
+/// host that its keys are fetched from.
 struct WorkloadAuthorities: Sendable {
     var matcher: WorkloadMatcher = WorkloadMatcher()
     /// The `issuer` of each section of the port that has public keys. An empty one accepts all issuers.

@@ -87,7 +87,7 @@ import Testing
         auth.leeway = .seconds(1)
         let other = try stage.tokens.make(auth)
         stage.loop.sync { stage.tokens.adopt(other, on: stage.loop) }
-        #expect(try stage.tokens.authority(tenant: "") !== before && stage.counters.failures["proxy"] == 1)
+        #expect(try stage.tokens.authority(tenant: "") !== before)
         stage.ask(good)
         #expect(stage.verdict() == "granted")
         auth.jwks.endpoint += ".of-another"
@@ -102,9 +102,8 @@ import Testing
     @Test(
         "authority: with too many tokens waiting for verification, further ones are told at once to retry")
     func crowded() throws {
-        let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })
         let authority = try TokenAuthority(
-            auth(Self.first), name: "proxy.auth", log: log, maxInLine: 0, onKeys: {}, onFailure: { _ in })
+            auth(Self.first), name: "proxy.auth", maxInLine: 0, onKeys: {}, onFailure: { _ in })
         let seen = Mutex<[TokenFault]>([])
         let number = authority.ask(Array("x.y.z".utf8)) { verdict in
             if case .failure(let fault) = verdict { seen.withLock { $0.append(fault) } }
@@ -133,9 +132,10 @@ private final class GateStage: Sendable {
     private let verdicts = Mutex<[String]>([])
 
     init(_ auth: AuthConfiguration, tenants: [TenantConfiguration] = []) throws {
+        let log = Log(sink: LogSink(configuration: LogConfiguration()) { _ in true })
         tokens = try PortTokens(
             port: "proxy", auth, tenants: tenants, counters: counters,
-            log: Log(sink: LogSink(configuration: LogConfiguration()) { _ in true }))
+            sources: KeySetSources(log: log, failures: counters.failures))
         loop = try EventLoop(name: "test")
         gate = LoopBound(on: loop)
         try loop.start()

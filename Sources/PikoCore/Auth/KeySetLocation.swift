@@ -25,4 +25,24 @@ public enum KeySetLocation: Equatable, Sendable {
         guard scheme == "http" || scheme == "https", let url = ConfiguredURL(parts.origin) else { return nil }
         self = .page(url, target: parts.requestTarget)
     }
+
+    /// Where a redirect leads. Returns nil if that is less protected: a file, `http` after `https`, or `http` to
+    /// another machine after this one.
+    /// - Parameter location: the value of the Location field, which may be relative.
+    public func following(redirect location: String) -> Self? {
+        guard case .page(let url, let target) = self else { return nil }
+        let reference = String(location.prefix { $0 != "#" })
+        let path = target.prefix { $0 != "?" }
+        let text: String =
+            switch reference.first {
+            case "/": (reference.hasPrefix("//") ? "\(url.scheme.rawValue):" : url.description) + reference
+            case "?": "\(url)\(path)\(reference)"
+            case _ where reference.prefix(while: { $0 != "/" && $0 != "?" }).contains(":"): reference
+            default: "\(url)\(path[...(path.lastIndex(of: "/") ?? path.startIndex)])\(reference)"
+            }
+
+        guard let next = Self(text), case .page(let nextURL, _) = next else { return nil }
+        let isProtected = nextURL.scheme == .https || url.scheme == .http && (url.isReadable || !nextURL.isReadable)
+        return isProtected ? next : nil
+    }
 }

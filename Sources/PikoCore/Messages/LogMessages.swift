@@ -256,6 +256,9 @@ extension Message {
             unclear: "key set not read", "The JSON Web Key Set (JWKS) could not be fetched.",
             fix: "Check `jwks.endpoint` or the workload's `issuer`, and the network path to it."),
         .warning(
+            "key skipped", "A key of a JWKS verifies no token. A key for encryption is logged at the level info.",
+            fix: "If the issuer signs with it, see `reason`, and replace the key there."),
+        .warning(
             unclear: "nobody can log in", "Single sign-on (SSO) is unavailable.",
             fix: "Check `login.issuer`, and the network path to the provider."),
         .warning(

@@ -15,7 +15,6 @@ public enum FixedLimit: String, CaseIterable, Sendable {
     case tableReserve = "table_reserve"
     case gossipKeys = "gossip_keys"
     case gossipSeeds = "gossip_seeds"
-    case keySetKeys = "key_set_keys"
     case signingTenants = "signing_tenants"
     case tenantTokens = "tenant_tokens"
     case tenantProblems = "tenant_problem_series"
@@ -38,7 +37,6 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         // 100,000 tunnels with four marks each, and as many deleted keys before a compaction.
         case .gossipKeys: 1_000_000
         case .gossipSeeds, .loggedHeaders: 64
-        case .keySetKeys: 256
         case .signingTenants: 2_000
         case .auditSubjects: 20_000
         case .auditPath: 512
@@ -63,7 +61,6 @@ public enum FixedLimit: String, CaseIterable, Sendable {
         case .tableReserve: "further entries of this tenant are not stored, to leave room for the others"
         case .gossipKeys: "further changes of that peer are ignored"
         case .gossipSeeds: "further addresses of cluster.join are not contacted"
-        case .keySetKeys: "tokens of further keys are refused"
         case .signingTenants: "devices of further tenants do not move to a new secret"
         case .tenantTokens: "further tokens of this tenant are not recorded, so a rotation ends them"
         case .tenantProblems: "further problems of tenants count as the cluster's"
