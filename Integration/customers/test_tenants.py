@@ -381,3 +381,9 @@ def test_a_new_tenant_gets_no_endpoint_of_a_custom_domain_but_an_existing_one_ke
 def test_only_one_sign_up_gets_an_id(server):
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         assert sorted(pool.map(lambda _: sign_up(server, "acme"), range(8))) == [200] + [412] * 7
+
+
+def test_the_body_of_an_admin_request_has_room_for_the_longest_display_name_and_not_much_more(server):
+    body = json.dumps({"display_name": "\U0001f600" * 200, "limits": {"tunnels": 10**9, "connections": 10**9}}).encode()
+    for length, status in ((4096, 200), (4097, 413)):
+        assert fetch(server.node.admin, "admin", "/tenants/acme", "PUT", [bearer(scoped("tenants"))], body.ljust(length)).status == status

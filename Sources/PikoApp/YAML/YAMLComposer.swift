@@ -17,6 +17,8 @@ struct YAMLComposer {
     /// Maximum number of values with aliases expanded, plus one for each byte of the file. Without a limit, aliases
     /// could expand a short file into a huge tree.
     private static let maxValues = 100_000
+    /// Maximum number of values of any file. Each takes a few hundred bytes while the file is read.
+    static let maxTotalValues = 500_000
     /// Maximum size of all scalars, with aliases expanded.
     private static let maxBytes = 16 << 20
     /// Maximum total length of the keys on the path to a value. It is limited because each error and warning prints
@@ -67,6 +69,27 @@ struct YAMLComposer {
         guard event.type == YAML_DOCUMENT_START_EVENT else { return nil }
         anchors = [:]
         return try readSubtree(startingWith: try nextEvent(), depth: 0).node
+    }
+
+    /// Reads to the end of the text without building a tree, so that too many values take no memory. Other errors are
+    /// left to `readDocument`.
+    func checkValueCount() throws(ConfigurationError) {
+        var (count, depth) = (0, 0)
+        var event = yaml_event_t()
+        while depth <= Self.maxDepth, yaml_parser_parse(parser, &event) == 1 {
+            let type = event.type
+            yaml_event_delete(&event)
+            switch type {
+            case YAML_STREAM_END_EVENT: return
+            case YAML_SEQUENCE_START_EVENT, YAML_MAPPING_START_EVENT: (count, depth) = (count + 1, depth + 1)
+            case YAML_SEQUENCE_END_EVENT, YAML_MAPPING_END_EVENT: depth -= 1
+            case YAML_SCALAR_EVENT, YAML_ALIAS_EVENT: count += 1
+            default: break
+            }
+            guard count <= Self.maxTotalValues else {
+                throw ConfigurationError("expected a file of fewer values; the limit is \(Self.maxTotalValues)")
+            }
+        }
     }
 
     // MARK: Events
@@ -151,7 +174,7 @@ struct YAMLComposer {
         guard depth + tree.height < Self.maxDepth else {
             throw ConfigurationError("expected a file of fewer levels; the limit is \(Self.maxDepth)", line: line)
         }
-        let maxValues = Self.maxValues + text.utf8.count
+        let maxValues = min(Self.maxValues + text.utf8.count, Self.maxTotalValues)
         guard values <= maxValues else {
             throw ConfigurationError(
                 "expected a file of fewer values; its aliases expand it to more than \(maxValues)", line: line)

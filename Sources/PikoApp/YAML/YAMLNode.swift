@@ -54,6 +54,13 @@ extension YAMLNode {
         precondition(yaml_parser_initialize(parser) == 1, "no memory for a YAML parser")
         defer { yaml_parser_delete(parser) }
         yaml_parser_set_input_string(parser, bytes.baseAddress, bytes.count)
+        // A shorter text cannot have too many values.
+        if bytes.count > YAMLComposer.maxTotalValues / 2 {
+            try YAMLComposer(parser, text: text).checkValueCount()
+            yaml_parser_delete(parser)
+            precondition(yaml_parser_initialize(parser) == 1, "no memory for a YAML parser")
+            yaml_parser_set_input_string(parser, bytes.baseAddress, bytes.count)
+        }
         var composer = YAMLComposer(parser, text: text)
         var found: YAMLNode?
         while let next = try composer.readDocument() {

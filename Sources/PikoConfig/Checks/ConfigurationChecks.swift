@@ -170,6 +170,10 @@ extension UpstreamConfiguration {
     }
 }
 
+func checkCount(_ count: Int, of things: String, atMost limit: Int, at key: String) throws(ConfigurationError) {
+    if count > limit { throw ConfigurationError("\(key): expected at most \(limit) \(things), got \(count)") }
+}
+
 /// `section` contains both keys.
 private func checkToken(_ token: String, file: String, _ section: String) throws(ConfigurationError) {
     if !token.isEmpty, !file.isEmpty {
@@ -197,6 +201,7 @@ extension AgentConfiguration {
         try connect.checkTLS()
         try checkToken(connect.token, file: connect.tokenFile, "connect")
         try inspect.check("inspect")
+        try checkCount(listeners.count, of: "listeners", atMost: 10_000, at: "listeners")
         for (index, listener) in listeners.enumerated() { try listener.check("listeners[\(index)]") }
     }
 }

@@ -34,6 +34,9 @@ extension WorkloadConfiguration {
         where subject.isEmpty || subject.contains("*") || UntrustedText.hasControlCharacter(subject.utf8) {
             throw .expected("exact subjects, not patterns", at: key, gotSubject: subject)
         }
+        if let subject = subjects.first(where: { $0.utf8.count > TokenClaims.maxSubjectBytes }) {
+            throw .expected("subjects of at most \(TokenClaims.maxSubjectBytes) bytes", at: key, gotSubject: subject)
+        }
         if reach.isEmpty, serve.isEmpty { throw ConfigurationError("\(key): expected endpoints in reach or serve") }
 
         if keySetURL.isEmpty {
@@ -48,6 +51,15 @@ extension WorkloadConfiguration {
 
 extension ServerConfiguration {
     func checkWorkloads() throws(ConfigurationError) {
+        try checkCount(workloads.count, of: "workloads", atMost: 10_000, at: "workloads")
+        try checkCount(workloads.reduce(0) { $0 + $1.subjects.count }, of: "subjects", atMost: 100_000, at: "workloads")
+
+        // The sections that may accept a workload's tokens, so that thousands of tenants are not tried for each.
+        let all = authSections.filter { $0.auth.hasPublicKeys && !($0.auth.issuer + $0.auth.jwks.endpoint).isEmpty }
+        let sections: [[String]: [(section: String, auth: AuthConfiguration)]] = Dictionary(grouping: all) {
+            [$0.auth.issuer, $0.auth.audience]
+        }
+
         var names: Set<PrincipalName> = []
         var identities: Set<WorkloadIdentity> = []
         var keySets: [WorkloadIdentity: String] = [:]
@@ -55,7 +67,8 @@ extension ServerConfiguration {
         for (index, workload) in workloads.enumerated() {
             let key: String = "workloads[\(index)]"
             try workload.validate(at: key)
-            try checkPorts(for: workload, at: key)
+            let claims: [[String]] = [workload.issuer, ""].flatMap { [[$0, workload.audience], [$0, ""]] }
+            try checkPorts(for: workload, at: key, accepting: claims.flatMap { sections[$0] ?? [] })
 
             guard names.insert(PrincipalName(workload.name)).inserted else {
                 throw .expected("a unique name", at: "\(key).name", got: workload.name)
@@ -72,7 +85,11 @@ extension ServerConfiguration {
         }
     }
 
-    private func checkPorts(for workload: WorkloadConfiguration, at key: String) throws(ConfigurationError) {
+    /// - Parameter sections: those whose issuer and audience fit the workload's tokens.
+    private func checkPorts(
+        for workload: WorkloadConfiguration, at key: String,
+        accepting sections: [(section: String, auth: AuthConfiguration)]
+    ) throws(ConfigurationError) {
         if !workload.reach.isEmpty, !proxy.auth.isEnabled {
             throw ConfigurationError(
                 "\(key).reach: expected secret_file or a key in proxy.auth; without one, clients need no token")
@@ -83,8 +100,7 @@ extension ServerConfiguration {
         }
 
         // Such a section would accept the same tokens with any subject, and make them admins or tenants.
-        for (section, auth) in authSections
-        where auth.mayAccept(issuer: workload.issuer, audiences: [workload.audience]) {
+        for (section, auth) in sections {
             let url: String = auth.jwks.endpoint
             let hasSameKeys: Bool = url.hasPrefix("\(workload.issuer)/") || !url.isEmpty && url == workload.keySetURL
             if !auth.issuer.isEmpty || hasSameKeys {

@@ -44,8 +44,8 @@ extension NamedFiles {
     public static func checkKeySets(_ configuration: ServerConfiguration, replacing current: ServerConfiguration? = nil)
         throws(ConfigurationError)
     {
-        let known: Set<String> = Set(current?.keySetURLs.map(\.url) ?? [])
-        for (section, url) in configuration.keySetURLs where !known.contains(url) {
+        var known: Set<String> = Set(current?.keySetURLs.map(\.url) ?? [])
+        for (section, url) in configuration.keySetURLs where known.insert(url).inserted {
             try checkKeySet(at: url, section: section)
         }
     }
