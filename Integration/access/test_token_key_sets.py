@@ -345,7 +345,8 @@ def test_a_set_of_too_many_keys_is_refused_at_once(site, piko, tmp_path, limit):
     file = tmp_path / "empty.json"
     file.write_text(json.dumps({"keys": [key, *[{}] * 340_000]}, separators=(",", ":")))
     begin = time.monotonic()
-    done = piko.run("server", "--config.check", "--proxy.auth.jwks.endpoint", f"file://{file}", timeout=60)
+    flags = [f"--{port}.auth.jwks.endpoint=file://{file}" for port in ("proxy", "upstream", "admin")]
+    done = piko.run("server", "--config.check", *flags, timeout=60)
     assert "expected a key set of at most 1024 keys" in done.log and time.monotonic() - begin < limit
 
 
