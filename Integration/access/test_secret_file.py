@@ -162,6 +162,7 @@ def test_two_rotations_lose_no_request_and_no_state(piko, service, tmp_path):
     assert boot()[1] == bare_name
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.parametrize("gossip", [{"keys": [new_secret()]}, {}], ids=["gossip keys", "plain gossip"])
 def test_a_running_cluster_adopts_the_secret_as_the_manual_describes(piko, service, gossip):

@@ -27,6 +27,7 @@ def server(run, file, text, *flags, env=None):
     return run("server", "--config.path", file(text), *flags, env=env)
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "text, error",

@@ -292,6 +292,7 @@ def test_an_endpoint_stays_reachable_while_its_service_changes(piko, told, held)
         assert is_new()
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_a_new_agent_token_is_used_from_the_next_dial_on(piko, told, service, tmp_path):
     """The open tunnel stays until its old token expires; the agent then dials with the new one."""

@@ -97,6 +97,7 @@ def widen_the_admin_address(server):
     assert fetch(server.addresses["admin"].replace("127.0.0.1", "127.0.0.2"), "admin", "/health").status == 200
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.parametrize("event", [restart_twice, crash_after_restart, mend_a_broken_file, widen_the_admin_address])
 @timed(10)

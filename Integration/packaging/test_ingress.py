@@ -163,6 +163,7 @@ def test_one_backend_with_the_settings_of_the_manual_serves_everything(piko, aut
         ingress.end(signal.SIGTERM)
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_nginx_passes_grpc_streams_and_their_status(piko, authority, tmp_path):
     def repeat(requests, context):

@@ -200,6 +200,7 @@ def test_the_jobs_for_a_hung_service_hold_at_most_an_eighth_of_the_descriptors(p
         assert [read_slowly(sock, 0) == job for sock in accepted].count(True) == 15
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 def test_jobs_that_exceed_the_agents_queue_count_toward_that_eighth(piko, site):
@@ -298,6 +299,7 @@ def test_a_slow_client_gets_the_whole_response_before_a_close(piko, authority, s
     assert DISCARDED not in node.log
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 @pytest.mark.parametrize(("kind", "rate"), [("tcp", 20_000), ("unix", 20_000), ("stdio", 20_000), ("unix", 0)])

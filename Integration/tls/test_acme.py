@@ -102,6 +102,7 @@ def site(piko, tmp_path, authority):
     site.authority.close()
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_an_endpoint_gets_its_certificate_at_the_first_connection_and_keeps_it(site, service):
     site.start()
@@ -211,6 +212,7 @@ def test_a_domain_that_no_authority_certifies_has_a_warning(piko, tmp_path):
     assert "gets no certificate" not in log(DOMAIN) + log("my_piko.example.com", "--acme.disable")
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_no_agent_can_prove_that_a_name_of_the_server_is_its_own(site, service):
     site.start()
@@ -224,6 +226,7 @@ def test_no_agent_can_prove_that_a_name_of_the_server_is_its_own(site, service):
     assert service.requests.empty()
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_a_service_that_keeps_its_certificate_gets_none_and_proves_its_name_itself(site, authority, service, tmp_path):
     path, names = tmp_path / "server.yaml", ("vault.example.org", "shop.example.org")
@@ -244,6 +247,7 @@ def test_a_service_that_keeps_its_certificate_gets_none_and_proves_its_name_itse
     assert site.front.count("order-plz") == 2
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_a_certificate_is_renewed_when_the_authority_says_and_the_old_one_serves_until_then(site):
     site.front.window = (-20, -10)

@@ -53,6 +53,7 @@ def first_token(server):
     return shlex.split(command)
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 def test_agents_connect_at_the_bare_name_with_a_token_that_the_log_says_how_to_make(
     piko, server, authority, service, dns

@@ -30,6 +30,7 @@ def agent(piko, place, node, kind, endpoint, addr, *flags):
     return started
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize("seconds", [8, pytest.param(24, marks=pytest.mark.long)])

@@ -80,6 +80,7 @@ def fewest_round_trips(node, up, down, calls=12):
     return min(times[calls // 2 :]) / ROUND_TRIP
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 @pytest.mark.parametrize(("up", "down", "limit"), [(50_000, 0, 1.8), (200_000, 0, 1.8), (1_000_000, 0, 2.9), (0, 1_000_000, 2)])
@@ -88,6 +89,7 @@ def test_a_warm_call_behind_an_ingress_takes_few_round_trips(piko, site, up, dow
         assert fewest_round_trips(node, up, down) < limit
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 def test_six_chunked_uploads_at_once_take_few_round_trips(piko, site):
@@ -105,6 +107,7 @@ def test_six_chunked_uploads_at_once_take_few_round_trips(piko, site):
     assert min(times[10:]) / ROUND_TRIP < 1.8
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 def test_fifty_clients_that_stall_after_fast_transfers_borrow_at_most_8_mib(piko, site):
@@ -120,6 +123,7 @@ def test_fifty_clients_that_stall_after_fast_transfers_borrow_at_most_8_mib(piko
         assert 10 << 20 < node.metric("piko_buffer_bytes") < 2 * (50 * (256 << 10) + (8 << 20))
 
 
+@pytest.mark.insecure
 @pytest.mark.namespaces
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
@@ -141,6 +145,7 @@ def test_a_slow_upload_after_fast_ones_outlasts_the_response_timeout(piko, site,
             assert client.read_until(b"\r\n").split()[1] == b"200"
 
 
+@pytest.mark.insecure
 @pytest.mark.slow
 @pytest.mark.namespaces
 def test_the_window_of_an_http2_upload_grows(piko, site, tmp_path):

@@ -15,10 +15,8 @@ typedef struct cuv_tls_psk {
     uint8_t key[KEY_SIZE];
 } cuv_tls_psk;
 
-static const cuv_tls_context *context_of(const SSL *ssl) {
-    const tls_stream *tls = SSL_get_app_data(ssl);
-    return tls->context;
-}
+// Not by way of the stream: a sample ClientHello has none.
+static const cuv_tls_context *context_of(const SSL *ssl) { return SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl)); }
 
 static unsigned int offer_key(
     SSL *ssl, const char *hint, char *identity, unsigned int identity_size, unsigned char *key, unsigned int key_size) {
@@ -58,6 +56,7 @@ bool cuv_tls_use_psks(cuv_tls_context *context, const cuv_tls_config *config) {
     }
 
     SSL_CTX *raw = context->raw;
+    SSL_CTX_set_app_data(raw, context);
     SSL_CTX_set_min_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_set_max_proto_version(raw, TLS1_3_VERSION);
     SSL_CTX_clear_options(raw, SSL_OP_ALLOW_NO_DHE_KEX);
