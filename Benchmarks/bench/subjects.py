@@ -243,9 +243,10 @@ def piko_default_chain(stage, service):
 def piko_two_node_chain(stage, service):
     """server → server ← agent → service: the client's node passes each request on."""
     _, upstream, binds = server_ports()
-    holder = piko(stage, "piko-holder", "server", *binds, "--proxy.access-log.disable", "--engine.loops", "1")
+    keys = ["--cluster.gossip.keys", os.urandom(32).hex()]  # for TLS between the nodes
+    holder = piko(stage, "piko-holder", "server", *binds, *keys, "--proxy.access-log.disable", "--engine.loops", "1")
     stage.wait_port(upstream)
-    front, proxy, _ = piko_server(stage, name="piko-front", flags=["--cluster.join", binds[-1]])
+    front, proxy, _ = piko_server(stage, name="piko-front", flags=[*keys, "--cluster.join", binds[-1]])
     agent = piko_agent(stage, "http", service, upstream, name="piko-agent-far")
     return Chain("two nodes", proxy, [front, holder, agent])
 

@@ -19,6 +19,7 @@ BOUND, BUSY_BOUND = 1.05, 1.3
 ROUNDS, LONG_ROUNDS = 9, 31
 
 
+@pytest.mark.insecure
 @pytest.mark.timeout(200)
 def test_a_request_with_a_login_costs_next_to_nothing_more(piko, files, capsys, pytestconfig, tmp_path):
     key = ec_key()

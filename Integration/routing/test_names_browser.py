@@ -40,6 +40,7 @@ def browser_flags(identities):
     return [f"--ignore-certificate-errors-spki-list={','.join(keys)}"]
 
 
+@pytest.mark.insecure
 @pytest.mark.long
 @pytest.mark.tokenless("Chromium sends no tokens")
 @pytest.mark.timeout(300)

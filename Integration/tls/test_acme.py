@@ -276,6 +276,7 @@ def test_a_limit_of_the_authority_is_kept_and_logged_once(site):
     assert site.front.count("order-plz") == 1
 
 
+@pytest.mark.insecure
 @pytest.mark.long
 def test_forty_new_names_get_a_certificate_in_a_week_and_the_next_agent_learns_why_it_has_none(site, service):
     site.start()
@@ -292,6 +293,7 @@ def test_forty_new_names_get_a_certificate_in_a_week_and_the_next_agent_learns_w
     assert line["error"] == "the server has reached its weekly limit of certificates"
 
 
+@pytest.mark.insecure
 @pytest.mark.long
 def test_a_program_for_dns_records_gets_one_certificate_for_the_whole_domain(site, tmp_path):
     hook = tmp_path / "dns"

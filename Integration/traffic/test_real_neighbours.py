@@ -71,6 +71,7 @@ def test_browsers_do_not_hear_of_the_http3_port_of_caddy(
     assert (answer.body, answer.head.get("Alt-Svc")) == (b"hello", None)
 
 
+@pytest.mark.insecure
 def test_nginx_passes_tcp_on_and_names_the_client(piko: Piko, service: Service, start: Start, tmp_path: Path) -> None:
     config, port = tmp_path / "server.yaml", free_port()
     config.write_text(
@@ -114,6 +115,7 @@ listen plain_db
 """
 
 
+@pytest.mark.insecure
 def test_haproxy_names_the_client_and_its_checks_leave_no_line_in_the_log(
     piko: Piko, service: Service, start: Start, tmp_path: Path
 ) -> None:

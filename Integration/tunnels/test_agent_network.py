@@ -96,6 +96,7 @@ def received(socket, count):
     return got
 
 
+@pytest.mark.insecure
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("downloads", [1, 8])
@@ -122,6 +123,7 @@ def test_downloads_over_a_slow_uplink_complete(piko, place, downloads):
         assert not [line for line in started.lines() if line["msg"] == "not connected to server"]
 
 
+@pytest.mark.insecure
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("listeners, sharing", [(2, []), (50, ["--connect.share"])], ids=["few", "many"])

@@ -118,6 +118,7 @@ def tunnelled(addr):
 STATES = [idle, uploading, downloading, waiting, tunnelled]
 
 
+@pytest.mark.insecure
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("count, retries, flags, seconds", [
     # Shorter limits than the defaults: for the system's retries and the node's idle timeout.
@@ -158,6 +159,7 @@ def closed_windows(port):
     )
 
 
+@pytest.mark.insecure
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "retries, seconds", [pytest.param(2, 45, id="few"), pytest.param(15, 200, id="default", marks=pytest.mark.long)]
@@ -185,6 +187,7 @@ HEAD = "connect: { url: %s, tunnels: 1, lost_timeout: 5s }\nlisteners:\n"
 LINE = '  - { endpoint_id: "e%d", addr: "%s", timeout: 60s, access_log: { disable: true } }\n'
 
 
+@pytest.mark.insecure
 @pytest.mark.timeout(300)
 def test_agents_that_vanish_are_detected_without_affecting_others(place, piko, nginx, late, tmp_path):
     scene = Scene(piko, nginx, host=place.HUB)
@@ -237,6 +240,7 @@ def half_open(port):
     return len(lines.splitlines())
 
 
+@pytest.mark.insecure
 @pytest.mark.timeout(300)
 def test_half_open_handshakes_slow_no_other_clients(place, piko, nginx):
     scene = Scene(piko, nginx, host=place.HUB)
