@@ -36,16 +36,13 @@ struct PeerCredentials {
         // The prefix keeps a caller who uses no secret out of the list of those who need an old one.
         let subject = (signer == nil ? SigningSecretUsageTracker.localPrefix : "") + caller.bearer.name
         content.subject = subject
-        // A node from before scopes refuses a token that has one.
-        let hasTenants = node.cluster.node(peer)?.features.contains(FeatureName.tenants.rawValue) == true
-        let knowsScopes = hasTenants || lead != nil && !node.directory.read { $0.peers.runsOlderVersion(peer) }
-        content.scope = knowsScopes || !caller.mayRevoke ? .read : nil
+        content.scope = .read
 
         if Deadline.now >= reusedUntil {
             tokens = [:]
             reusedUntil = Deadline.now + Self.reuseTime
         }
-        let key = [peer, subject, secret, auth.audience, auth.issuer, content.scope?.rawValue ?? ""]
+        let key = [peer, subject, secret, auth.audience, auth.issuer]
         let token = tokens[key] ?? TokenMaker.token(content, for: auth, secret: secret)
         tokens[key] = token
         return token
