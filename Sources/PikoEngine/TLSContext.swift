@@ -88,7 +88,9 @@ public final class TLSContext: @unchecked Sendable {
         precondition(!secrets.isEmpty && secrets.allSatisfy { $0.count == SealingKey.secretSize })
         return secrets.flatMap(\.self).withUnsafeBufferPointer { bytes in
             var kind = cuv_tls_config()
-            (kind.server, kind.secrets, kind.secret_count) = (isServer, bytes.baseAddress, secrets.count)
+            kind.server = isServer
+            kind.secrets = bytes.baseAddress
+            kind.secret_count = secrets.count
             guard let context = try? make(nil, nil, nil, nil, kind) else { preconditionFailure("no memory for TLS") }
             return context
         }
