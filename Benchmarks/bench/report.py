@@ -23,6 +23,7 @@ BULK = "Bulk transfers"
 RIVALS = "Beside other tunnels"
 DEFAULTS = "With the default settings"
 OTHERS = "CPU, memory and UDP"
+FOR_DEVELOPERS = {NETWORK, COMPRESSION, OTHERS}
 
 
 def section_of(row):

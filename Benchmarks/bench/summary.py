@@ -76,7 +76,8 @@ CHOICES = [
 def write(page: pathlib.Path) -> None:
     """Replaces the first table of the page, the chart, and the README's table."""
     text = page.read_text()
-    rows = [(choice, recorded(text, choice)) for choice in CHOICES]
+    tables = text + (page.parent / "../development/measurements.md").read_text()
+    rows = [(choice, recorded(tables, choice)) for choice in CHOICES]
     table = "".join(f"| {choice.title} | {' | '.join(cells)} |\n" for choice, cells in rows)
     page.write_text(re.sub(r"^(\|.*\n)+", lambda _: HEADINGS + table, text, count=1, flags=re.MULTILINE))
     (page.parent / CHART).write_text(chart([(choice, number(cells[2])) for choice, cells in rows]))

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Encrypted gossip between real nodes: a node without the key cannot join, keys are replaced without an outage, and
 # replayed packets have no effect. The tests also encrypt and decrypt packets with another library, to check that the
-# format is the one in docs/reference/protocol.md.
+# format is the one in docs/development/protocol.md.
 
 import errno
 import secrets

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # Stand-ins for tens of thousands of agents. Each has its own token, source address and endpoint, and keeps tunnels to
-# two nodes. It pings, redials and hands over as docs/reference/protocol.md requires, and answers each request without
+# two nodes. It pings, redials and hands over as docs/development/protocol.md requires, and answers each request without
 # a body with its endpoint. `StandIns` controls worker processes, which run this file. Needs only the standard library.
 
 import asyncio

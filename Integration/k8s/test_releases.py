@@ -83,7 +83,7 @@ def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kuber
     with Traffic(kubernetes, "old.example.com", "old-client.token", "my-app") as traffic:
         reader.shell(f"{upgrade} --set insecure=true\nkubectl rollout status statefulset/piko")
         assert statuses() == before and not pods() & old_pods
-        reader.shell(*blocks("operations/rotation-and-recovery", "Adopt the secret in a running cluster"))
+        reader.shell(*blocks("operations/migrating", "Adopt the secret in a running cluster"))
         assert statuses() == [*before[:4], 401]
         reader.shell("helm upgrade piko ./charts/piko --reuse-values --set insecure=false; kubectl rollout status statefulset/piko")
     assert not traffic.lost()

@@ -583,8 +583,8 @@ def test_two_machines_no_domain_one_token(hosts, tmp_path, way):
 
 
 def pinned_steps(heading):
-    """The blocks of commands below a heading of the section on a pinned key."""
-    section = (ROOT / "docs/traffic/tls.md").read_text().split(f"\n### {heading}\n")[1].partition("\n#")[0]
+    """The blocks of commands below a heading of the page on a server without a domain."""
+    section = (ROOT / "docs/operations/without-a-domain.md").read_text().split(f"\n## {heading}\n")[1].partition("\n#")[0]
     return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
 
 

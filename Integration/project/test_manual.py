@@ -138,6 +138,7 @@ def test_the_summary_the_chart_and_the_readme_match_the_tables_of_the_benchmarks
     for name in files[:2]:
         (tmp_path / "docs" / name).parent.mkdir(parents=True)
     shutil.copy(ROOT / "docs" / files[0], tmp_path / "docs" / files[0])
+    (tmp_path / "docs/development").symlink_to(ROOT / "docs/development")
     (tmp_path / "README.md").write_text(re.sub(r"\d\.\d\d ×(?=.* \|$)", "9 ×", (ROOT / "README.md").read_text(), flags=re.MULTILINE))
     subprocess.run([tmp_path / "Benchmarks/run", "--summary"], check=True, timeout=30)
     for name in files:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# docs/reference/protocol.md is correct: its example agent serves requests, and it names every header of the program.
+# docs/development/protocol.md is correct: its example agent serves requests, and it names every header of the program.
 
 import re
 import subprocess
@@ -11,7 +11,7 @@ from harness.piko import ROOT
 from harness.usage import eventually
 from peer.client import fetch
 
-PAGE = (ROOT / "docs/reference/protocol.md").read_text()
+PAGE = (ROOT / "docs/development/protocol.md").read_text()
 
 
 @pytest.mark.plain("the example has no TLS")

@@ -38,7 +38,7 @@ class Fault:
         if self.name == "kill_agent":
             return stream.site == self.site
         if self.name == "black_hole":
-            # Lanes hide the loss of their tunnel for longer than a new session waits (docs/reference/edge-cases.md).
+            # Lanes hide the loss of their tunnel for longer than a new session waits (docs/traffic/tcp.md).
             has_timed_out = not stream.was_open and stream.end - stream.begin >= CONNECT_TIMEOUT
             return stream.kind == "TCP" and stream.site == self.site and has_timed_out
         is_new = stream.arrivals == 0

@@ -78,7 +78,7 @@ import Testing
     /// The rows of the tables whose first column is `reason`.
     private func manualRows() throws -> [(codes: [ClosedRange<UInt32>], cells: [String])] {
         let file = URL(filePath: #filePath).deletingLastPathComponent().appending(
-            path: "../../../docs/reference/protocol.md")
+            path: "../../../docs/development/protocol.md")
         let tables = try String(contentsOf: file, encoding: .utf8).components(separatedBy: "\n\n")
         let lines = tables.filter { $0.hasPrefix("| reason |") }.flatMap { $0.split(separator: "\n").dropFirst(2) }
 

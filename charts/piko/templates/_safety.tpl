@@ -56,7 +56,7 @@ A variable in place of a section may set any key in it. */ -}}
 {{- if $isNew }}
 {{- $step = ternary "Set secret.create=true and persistence.enabled=true" "Set secret.create=true" (not (not $lacksVolume)) }}
 {{- else if not $.Release.IsInstall }}
-{{- $step = "Adopt secret.existingSecret (docs/operations/rotation-and-recovery.md)" }}
+{{- $step = "Adopt secret.existingSecret (docs/operations/migrating.md)" }}
 {{- end }}
 {{- fail (printf "secret: other pods would need no credential. %s, or set %s. To allow it: insecure=true" $step (join ", " .)) }}
 {{- end }}

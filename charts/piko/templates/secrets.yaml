@@ -5,7 +5,7 @@
 {{- if not (include "piko.asksCluster" .) }}
 {{- fail "secret.create: helm template and Argo CD would generate another secret each time; set secret.existingSecret instead" }}
 {{- else if not .Release.IsInstall }}
-{{- fail (printf "secret.create: expected the Secret %s, since a new one would lock out all agents; restore it, or see \"Adopt the secret\" in docs/operations/rotation-and-recovery.md" $name) }}
+{{- fail (printf "secret.create: expected the Secret %s, since a new one would lock out all agents; restore it, or see \"Adopt the secret\" in docs/operations/migrating.md" $name) }}
 {{- end }}
 ---
 apiVersion: v1
