@@ -53,6 +53,7 @@ help:
 	@echo "make unit       the unit tests; FILTER=PikoCoreTests runs those of one target"
 	@echo "make docs       regenerate the pages of keys, metrics, commands and messages, and the Kubernetes manifests"
 	@echo "make bench      measure against nginx and HAProxy; ROWS=\"small idle\" measures these rows only"
+	@echo "                ROWS=headline: piko beside other tunnels, in five minutes"
 	@echo "make dist       the files of a release in .build/dist: archive, .deb, .rpm, checksums; ARCH=arm64 for ARM"
 	@echo "make clean      remove what was built"
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # The rows beside other tunnels (tunnels.py): CPU, memory, a lossy link, and what a session survives. Needs root.
-"""The rows beside Piko 0.9, frp and chisel."""
+"""The rows beside Go Piko, frp and chisel."""
 
 import math
 import multiprocessing
@@ -19,7 +19,8 @@ from .figure import Figure, short
 from .link import NODE, Link, Network, network, together
 from .process import BenchError, Stage, cpu_seconds, free_ports, rss_kib
 from .production import HOME, Postgres, until, wait_listener
-from .production_rows import anonymous_kib, raise_descriptor_limit
+from .production_rows import anonymous_kib
+from .proxies import PROXIES
 from .shielded import identity
 from .subjects import ENDPOINT, HAPROXY, http_service, tcp_service
 from .tunnels import (
@@ -34,10 +35,8 @@ from .tunnels import (
     setups,
 )
 
-PRODUCTS = ["piko", *VARIABLES]
+PRODUCTS = ["piko", *VARIABLES, PROXIES]
 SESSIONS = 500
-# piko's resident memory still grows during the first 20 s.
-IDLE_SECONDS = 60
 WARM_UP_SECONDS, DOWNLOAD_SECONDS, PAUSE_LIMIT_SECONDS = 2, 20, 30
 BBR = ("--connect.congestion-control", "bbr")
 # The links limit the speed, so these measurements can share the machine.
@@ -48,7 +47,8 @@ AT_ONCE = 4
 class Comparison(Figure):
     """The yardstick is the best rival. An infinite value is a session that was lost."""
 
-    best: dict[str, tuple[float, str]] = field(default_factory=dict)
+    # The median, the variant and the rounds of each product.
+    best: dict[str, tuple[float, str, list[float]]] = field(default_factory=dict)
 
     def page_cells(self) -> list[str]:
         return [self.work, *(self._cell(product) for product in PRODUCTS)]
@@ -61,18 +61,20 @@ class Comparison(Figure):
     def _cell(self, product: str) -> str:
         if product not in self.best:
             return ""
-        value, variant = self.best[product]
-        return "lost" if math.isinf(value) else f"{short(value)} {self.unit}" + f" ({variant})" * bool(variant)
+        value, variant, rounds = self.best[product]
+        spread = f"{short(min(rounds))} to {short(max(rounds))}" * (len(rounds) > 1)
+        notes = "; ".join(filter(None, (spread, variant)))
+        return "lost" if math.isinf(value) else f"{short(value)} {self.unit}" + f" ({notes})" * bool(notes)
 
 
 def compare(row: str, work: str, unit: str, rounds: list[tuple[Setup, list[float]]]) -> Comparison:
     """Each product counts with its best setup."""
     figure = Comparison(row, work, unit, 1, True)
     for setup, values in rounds:
-        result = (statistics.median(values), setup.variant)
+        result = (statistics.median(values), setup.variant, values)
         figure.best[setup.product] = min(result, figure.best.get(setup.product, result))
     figure.ours = figure.best["piko"][0]
-    figure.yardstick = min((value for product, (value, _) in figure.best.items() if product != "piko"), default=None)
+    figure.yardstick = min((value for product, (value, *_) in figure.best.items() if product != "piko"), default=None)
     return figure
 
 
@@ -147,22 +149,17 @@ def cpu_figures(plan: Any, net: Network, path: Path, service: Callable[[], int],
 def cpu(plan: Any, net: Network) -> list[Figure]:
     measure = partial(cpu_figures, plan, net)
     web = http_service(net.stage)
-    figures = measure(Path.HTTP, lambda: web, "µs", {
-        "12-byte responses, 1 connection: CPU per request": requests("/", 1),
-        "12-byte responses, 32 connections: CPU per request": requests("/", 32),
-        "1 MiB responses, 4 connections: CPU per request": requests("/1m", 4)})
-    figures += measure(Path.HTTP, lambda: web, "µs", {
-        "12-byte responses, 1 connection, default logs: CPU per request": requests("/", 1)}, has_default_logs=True)
 
     # iperf3 serves one client at a time.
-    for path in (Path.FORWARD, Path.PORT):
-        figures += measure(path, partial(tcp_service, net.stage), "s", {
-            f"{way} through {path.value}: CPU per GiB": gibibytes(way == "download") for way in ("download", "upload")})
+    figures = measure(Path.FORWARD, partial(tcp_service, net.stage), "s", {
+        "upload through a forward: CPU per GiB": gibibytes(False)})
+    figures += measure(Path.PORT, partial(tcp_service, net.stage), "s", {
+        f"{way} through {Path.PORT.value}: CPU per GiB": gibibytes(way == "download") for way in ("download", "upload")})
 
     database = Postgres(net.stage, host=HOME, has_tls=False)
     database.pgbench(database.PORT, "--initialize")
     figures += measure(Path.FORWARD, lambda: database.PORT, "µs", {
-        f"`pgbench -S -c {clients}` through a forward: CPU per query": queries(database, clients) for clients in (1, 16)})
+        "`pgbench -S -c 16` through a forward: CPU per query": queries(database, 16)})
     return figures + measure(Path.FORWARD, lambda: web, "µs", {
         "new connections through a forward: CPU per connection": requests("/", 4, "Connection: close")})
 
@@ -182,26 +179,10 @@ def memory_of(tunnel: Tunnel) -> list[float]:
     return [server, agent, grown / SESSIONS]
 
 
-def memory(_: Any, net: Network) -> list[Figure]:
-    raise_descriptor_limit()
-    web = http_service(net.stage)
-    tunnels = [start_nearby(net, setup, Path.FORWARD, web) for setup in setups(Path.FORWARD)]
-    for tunnel in tunnels:
-        tunnel.wait_until_served()
-    time.sleep(IDLE_SECONDS)
-
-    taken = [(tunnel.setup, memory_of(tunnel)) for tunnel in tunnels]
-    titles = [("idle server, after a minute: resident memory", "MiB"),
-              ("idle agent, after a minute: resident memory", "MiB"),
-              (f"{SESSIONS} open sessions: memory per session, all processes", "KiB")]
-    return [compare("rivals-memory", work, unit, [(setup, [values[index]]) for setup, values in taken])
-            for index, (work, unit) in enumerate(titles)]
-
-
 # A lossy link
 
 
-def download_ms_per_megabyte(setup: Setup, path: Path, link: Link) -> float:
+def download_ms_per_megabyte(setup: Setup, path: Path, link: Link, seconds: int) -> float:
     with machine(link, link if path is Path.FORWARD else None) as net:
         (web,) = together(net.site, partial(http_service, net.stage))
         with open(net.stage.path("www/dump"), "wb") as file:
@@ -212,29 +193,33 @@ def download_ms_per_megabyte(setup: Setup, path: Path, link: Link) -> float:
         with tunnel.connect() as client:
             client.sendall(request("/dump"))
             begin, received = time.monotonic() + WARM_UP_SECONDS, 0
-            while time.monotonic() < begin + DOWNLOAD_SECONDS:
+            while time.monotonic() < begin + seconds:
                 data = client.recv(1 << 18)
                 if not data:
                     raise BenchError(f"a download through {setup.product} has ended early")
                 received += len(data) * (time.monotonic() > begin)
         tunnel.stop()
-        return DOWNLOAD_SECONDS * 1e3 / (received / 1e6)
+        return seconds * 1e3 / (received / 1e6)
+
+
+def downloads(plan: Any, name: str, rows: list[tuple[str, Path, Link, tuple[str, ...]]], seconds: int = DOWNLOAD_SECONDS,
+              at_once: int = AT_ONCE) -> list[Figure]:
+    """A row has a title, a path, a link and flags for piko."""
+    with multiprocessing.get_context("fork").Pool(at_once, maxtasksperchild=1) as pool:
+        jobs = [[(setup, [pool.apply_async(download_ms_per_megabyte, (setup, path, link, seconds)) for _ in range(plan.rounds)])
+                 for setup in setups(path, flags, with_kcp=True)] for _, path, link, flags in rows]
+        return [compare(name, f"1 % loss, {row[0]}: time per MB", "ms",
+                        [(setup, [job.get() for job in started]) for setup, started in row_jobs])
+                for row, row_jobs in zip(rows, jobs, strict=True)]
 
 
 def loss(plan: Any) -> list[Figure]:
     cubic, bbr = Link(20, loss=1), Link(20, loss=1, congestion="bbr")
-    rows = [
-        ("an HTTP download, CUBIC", Path.HTTP, cubic, ()),
+    return downloads(plan, "rivals-loss", [
         ("an HTTP download, piko with `congestion_control: bbr`, the others without BBR", Path.HTTP, cubic, BBR),
         ("an HTTP download, BBR on all hosts", Path.HTTP, bbr, ()),
         ("a download through a forward, BBR on all hosts", Path.FORWARD, bbr, ()),
-    ]
-    with multiprocessing.get_context("fork").Pool(AT_ONCE, maxtasksperchild=1) as pool:
-        jobs = [[(setup, [pool.apply_async(download_ms_per_megabyte, (setup, path, link)) for _ in range(plan.rounds)])
-                 for setup in setups(path, flags, with_kcp=True)] for _, path, link, flags in rows]
-        return [compare("rivals-loss", f"1 % loss, {row[0]}: time per MB", "ms",
-                        [(setup, [job.get() for job in started]) for setup, started in row_jobs])
-                for row, row_jobs in zip(rows, jobs, strict=True)]
+    ])
 
 
 # Faults
@@ -292,5 +277,4 @@ def nearby(row: Callable[[Any, Network], list[Figure]], plan: Any) -> list[Figur
         return together(net.node, partial(row, plan, net))[0]
 
 
-ROWS = {"rivals-cpu": partial(nearby, cpu), "rivals-memory": partial(nearby, memory), "rivals-loss": loss,
-        "rivals-faults": partial(nearby, faults)}
+ROWS = {"rivals-cpu": partial(nearby, cpu), "rivals-loss": loss, "rivals-faults": partial(nearby, faults)}

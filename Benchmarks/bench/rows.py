@@ -11,8 +11,8 @@ import time
 import urllib.error
 import urllib.request
 
-from . import (bulk_rows, call_rows, load, loss_rows, production_rows, rival_rows, scale_rows, sdk_rows, storm_rows,
-               tls_rows, udp_rows, wan_rows)
+from . import (bulk_rows, call_rows, headline_rows, load, loss_rows, production_rows, rival_rows, scale_rows, sdk_rows,
+               storm_rows, tls_rows, udp_rows, wan_rows)
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, http_service, nginx_chain,
@@ -471,6 +471,7 @@ ROWS = {
     "calls": call_rows.figures,
     **production_rows.rows(alternate, fill),
     **bulk_rows.rows(alternate, fill),
+    **headline_rows.ROWS,
     **rival_rows.ROWS,
     "defaults": defaults,
     "small": small,

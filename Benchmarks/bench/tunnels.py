@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # Starts piko and the tunnels that it is compared with. Each has a shared secret, an encrypted connection to its server,
 # and its default number of threads. Another tunnel takes part only if variables name its programs.
-"""piko, Piko 0.9, frp and chisel on the same paths."""
+"""piko, Go Piko, frp and chisel on the same paths."""
 
 import json
 import os
@@ -20,7 +20,7 @@ from .production import HOME, until, wait_listener
 from .subjects import ENDPOINT, INSECURE, PIKO, signed
 
 HOST = f"{ENDPOINT}.localhost"
-VARIABLES = {"Piko 0.9": ["PIKO_ORIGINAL"], "frp": ["FRPS", "FRPC"], "chisel": ["CHISEL"]}
+VARIABLES = {"Go Piko": ["PIKO_ORIGINAL"], "frp": ["FRPS", "FRPC"], "chisel": ["CHISEL"]}
 SECRET = secrets.token_hex(24)
 # The commands of the server, the agent and the forward.
 Commands = tuple[list[str], list[str], list[str]]
@@ -73,7 +73,7 @@ def piko_commands(program: str, flags: list[str], at: Layout) -> Commands:
     elif at.path is Path.PORT:
         settings["ports"] = [{"addr": f"{at.host}:{at.port}", "endpoint_id": ENDPOINT}]
     else:
-        # By default, Piko 0.9 ends a download after 10 s.
+        # By default, Go Piko ends a download after 10 s.
         settings["proxy"] |= {"timeout": "10m", "http": {"write_timeout": "10m"}}
         service = ["http", *service[1:], "--timeout", "10m"]
 
@@ -141,8 +141,8 @@ def rivals() -> list[str]:
 
 def setups(path: Path, piko_flags: tuple[str, ...] = (), with_kcp: bool = False) -> list[Setup]:
     found = [Setup("piko", partial(piko_commands, PIKO, list(piko_flags)))]
-    if "Piko 0.9" in rivals() and path is not Path.PORT:
-        found.append(Setup("Piko 0.9", partial(piko_commands, os.environ["PIKO_ORIGINAL"], [])))
+    if "Go Piko" in rivals() and path is not Path.PORT:
+        found.append(Setup("Go Piko", partial(piko_commands, os.environ["PIKO_ORIGINAL"], [])))
     if "frp" in rivals():
         found.append(Setup("frp", partial(frp_commands, "tcp", True)))
         found.append(Setup("frp", partial(frp_commands, "tcp", False), "`tcpMux = false`"))

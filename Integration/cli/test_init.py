@@ -11,7 +11,7 @@ import sys
 import jwt
 import pytest
 import yaml
-from harness.guide import follow, shell_script, steps
+from harness.guide import blocks, follow, shell_script, steps
 from harness.piko import ROOT, binary
 from harness.ports import free_port
 from harness.private import PrivateServer, new_secret
@@ -181,7 +181,7 @@ def test_commands_find_the_server_of_their_container(tmp_path, file, authority, 
 
 ATTEMPTS = """
 device=$(piko server status agents | grep -o -m 1 '^device-[a-z0-9]*')
-echo 127.0.0.1 $device.piko.example.com >> /etc/hosts
+server=https://203.0.113.7; curl() { command curl --cacert piko.crt "$@"; }
 piko token admin > admin; piko token agent '*' > agent; piko token client '*' > client; echo junk > junk; : > none
 try() {
     for kind in none junk $2; do
@@ -189,14 +189,14 @@ try() {
         curl -so /dev/null -w "tried $1 $kind %{http_code}\\n" ${held:+-H "Authorization: Bearer $held"} "${@:3}" $1
     done
 }
-for host in acme-api $device; do try https://$host.piko.example.com/ 'agent admin'; done
-try https://piko.example.com/_piko/v1/tcp/db 'agent admin backend.token'
-for url in https://piko.example.com localhost:8001; do
+for host in acme-api $device; do try $server/ 'agent admin' -H "x-piko-endpoint: $host"; done
+try $server/_piko/v1/tcp/db 'agent admin backend.token'
+for url in $server $server:8001; do
     try $url/piko/v1/upstream/db 'client admin' --http1.1 -H 'Upgrade: websocket' -H 'Connection: Upgrade'
 done
 try localhost:8002/status/agents 'client agent'
-curl -u x:$(cat client) https://$device.piko.example.com/
-curl -u x:$(cat client) -X DELETE https://acme-api.piko.example.com/
+curl -u x:$(cat client) -H "x-piko-endpoint: $device" $server/
+curl -u x:$(cat client) -H 'x-piko-endpoint: acme-api' -X DELETE $server/
 stat -c '%n %a' /etc/piko /etc/piko/secret
 """
 
@@ -206,12 +206,22 @@ stat -c '%n %a' /etc/piko /etc/piko/secret
 def test_the_examples_of_the_readme_end_private(tmp_path, authority):
     section = (ROOT / "README.md").read_text().partition("\n## Examples")[2].partition("\n## ")[0]
     examples = shell_script(section).replace("psql -U postgres", "psql -U postgres <<< 'select version()'")
-    device = "".join(steps("device-fleets")[:2])
+    device = "".join(steps("device-fleets")[:2]).replace("piko.example.com", "203.0.113.7")
     out = follow(examples + device + ATTEMPTS, tmp_path, authority, postgres=True)
     attempts = re.findall(r"^tried .*", out, re.MULTILINE)
     assert len(attempts) == 25 and [line for line in attempts if not line.endswith(" 401")] == []
     assert out.count("the service\n") == 2 and " PostgreSQL " in out
     assert "not in the agent's allow list" in out and out.endswith("/etc/piko 750\n/etc/piko/secret 640\n")
+
+
+@pytest.mark.namespaces
+def test_the_four_lines_of_the_readme_serve_a_web_app_and_a_database(tmp_path, authority):
+    [lines] = blocks("../README", "Try it")
+    commands = re.sub(r" +#.*", " >&2 &", lines) + """
+        query() { psql -h localhost -p 4000 -U postgres -c 'select version()'; }
+        await curl -f http://my-app.localhost:8000; await query
+        curl -f http://my-app.localhost:8000; query; curl -f http://localhost:8002"""
+    assert re.search(r"the service\n.* PostgreSQL .*<html", follow(commands, tmp_path, authority, postgres=True), re.DOTALL)
 
 
 @pytest.mark.namespaces

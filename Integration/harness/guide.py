@@ -16,7 +16,7 @@ from .systemd import Machine
 
 START = """
 set -eo pipefail
-ip link set lo up; mount -t tmpfs none /run; mkdir -p /run/systemd/system
+ip link set lo up; ip addr add 203.0.113.7 dev lo; mount -t tmpfs none /run; mkdir -p /run/systemd/system
 """
 POSTGRES = """
 install -d -o postgres /run/postgresql
@@ -33,7 +33,7 @@ sudo() { "$@"; }
 helm() { :; }
 systemctl() {
     if [ "${*: -1}" != piko-server ]; then command systemctl "$@"; return; fi
-    echo "$TLS" >> /etc/piko/server.yaml
+    grep -q ^address: /etc/piko/server.yaml || echo "$TLS" >> /etc/piko/server.yaml
     if [ "$1" = reload ]; then
         kill -HUP $server; await grep -q 'configuration read again' server.log
     else

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Other releases than the recommended one, each in a namespace of its own: old ones, the README's, and one with a load
+# Other releases than the recommended one, each in a namespace of its own: old ones, the smallest, and one with a load
 # balancer.
 
 import json
@@ -117,8 +117,9 @@ def test_the_manifests_replace_those_of_0_2_0_and_require_tokens(kubernetes, rea
     assert kubernetes.fetch(f"{INGRESS}:443", "/", None, "hello.old.example.com")[0] == 401
 
 
-def test_the_line_of_the_readme_and_its_notes(reader, namespace):
-    [install] = re.findall(r"^helm install (?:.*\\\n)*.*", (ROOT / "README.md").read_text(), re.MULTILINE)
+def test_the_smallest_release_and_its_notes(reader, namespace):
+    install = ("helm install piko ./charts/piko --set image.repository=registry.example.com/piko"
+               " --set secret.create=true --set persistence.enabled=true --set persistence.size=1Gi")
     assert "hello\n" in follow_notes(reader, reader.shell(install))
     assert "secret_file" in reader.shell("kubectl get configmap piko -o yaml")
 

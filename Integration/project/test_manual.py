@@ -131,22 +131,15 @@ def test_guides_have_short_paragraphs_and_leave_the_other_implementation_to_its_
     assert [page.name for page in guides if "Piko 0.9" in " ".join(prose(page).split())] == ["migrating.md"]
 
 
-def test_the_summary_the_chart_and_the_readme_match_the_tables_of_the_benchmarks(tmp_path: pathlib.Path) -> None:
-    files = ["reference/benchmarks.md", "images/benchmarks.svg", "../README.md"]
-    shutil.copytree(ROOT / "Benchmarks", tmp_path / "Benchmarks")
-    (tmp_path / "Integration").symlink_to(ROOT / "Integration")
-    for name in files[:2]:
-        (tmp_path / "docs" / name).parent.mkdir(parents=True)
-    shutil.copy(ROOT / "docs" / files[0], tmp_path / "docs" / files[0])
-    (tmp_path / "docs/development").symlink_to(ROOT / "docs/development")
-    (tmp_path / "README.md").write_text(re.sub(r"\d\.\d\d ×(?=.* \|$)", "9 ×", (ROOT / "README.md").read_text(), flags=re.MULTILINE))
-    subprocess.run([tmp_path / "Benchmarks/run", "--summary"], check=True, timeout=30)
-    for name in files:
-        assert (ROOT / "docs" / name).read_text() == (tmp_path / "docs" / name).read_text(), "run Benchmarks/run --summary"
+def figures(page: str, heading: str) -> list[list[str]]:
+    """The measured table below a heading, without ranges and remarks."""
+    table = (ROOT / page).read_text().partition(f"\n## {heading}\n")[2].partition("\nMeasured ")[2].split("\n\n")[1]
+    return [[cell.partition(" (")[0].strip() for cell in row.split("|")] for row in table.splitlines()[2:]]
 
 
-def test_the_readme_has_at_most_seven_rows_of_figures() -> None:
-    assert 0 < len(re.findall(r"^\|.* ×.*\|$", (ROOT / "README.md").read_text(), re.MULTILINE)) <= 7
+def test_the_readme_repeats_at_most_six_rows_of_the_benchmarks() -> None:
+    repeated, measured = figures("README.md", "Performance"), figures("docs/reference/benchmarks.md", "Beside other tunnels")
+    assert 0 < len(repeated) <= 6 and [row for row in repeated if row not in measured] == []
 
 
 def test_a_benchmark_run_rewrites_the_section_of_its_rows_and_no_other(tmp_path, monkeypatch):
@@ -170,12 +163,12 @@ def test_writing_one_benchmark_row_drops_no_other_row_of_its_table(tmp_path, mon
             raise command["BenchError"]("no nginx")
         return [figure(name, name, "ms", 1, True, 1, 1)]
 
-    page = tmp_path / "benchmarks.md"
+    page = tmp_path / "docs/reference/benchmarks.md"
+    page.parent.mkdir(parents=True)
     page.write_text("\n## On the production path\n\nMeasured last year.\n\n| production-old |\n")
     names = ["production-http", "production-idle"]
     command["ROWS"] = {name: lambda _, name=name: measure(name) for name in names} | {"small": None}
-    command["PAGE"] = page
-    monkeypatch.setattr(command["summary"], "write", lambda _: None)
+    command["REPOSITORY"] = tmp_path
     monkeypatch.setattr("sys.argv", ["run", "--write", "production-idle"])
     monkeypatch.setenv("OPENSSL_CONF", "/dev/null")  # main sets it, and this restores it
 
