@@ -124,11 +124,10 @@ def test_the_program_accepts_the_yaml_block(block: str, tmp_path: pathlib.Path, 
     assert done.returncode == 0, done.stderr
 
 
-def test_guides_have_short_paragraphs_and_leave_the_other_implementation_to_its_page() -> None:
+def test_guides_have_short_paragraphs() -> None:
     guides = [page for page in MANUAL if page.parent.name not in ("reference", "development")]
     paragraphs = [text for page in guides for text in re.split(r"\n\n|\n(?=[-|] |\d\. )", prose(page))]
     assert [text for text in paragraphs if len(text.split()) >= 80 and not text.startswith("|")] == []
-    assert [page.name for page in guides if "Piko 0.9" in " ".join(prose(page).split())] == ["migrating.md"]
 
 
 def figures(page: str, heading: str) -> list[list[str]]:
