@@ -7,6 +7,7 @@ import signal
 import types
 
 import pytest
+import yaml
 from harness.piko import ROOT
 from harness.ports import free_port
 from harness.proxies import Squid
@@ -129,10 +130,64 @@ def test_install_names_each_listener_and_a_url_only_for_http(piko, machine, serv
     assert re.findall("^connected as (.*)", done.stdout, re.MULTILINE) == expected, done.stderr
 
 
-def test_a_second_install_names_the_settings_that_it_drops(machine, node, service):
-    connected(install(machine, node.upstream_url, "web", service, "token", "--grace-period", "1h", "--connect.resume", "15s"))
-    done = install(machine, node.upstream_url, "web", service, "token", "--connect.resume", "20s")
-    assert re.findall(r"^dropped (\S+)", done.stdout, re.MULTILINE) == ["grace_period"], done.stderr
+def stored(machine, name="agent-web"):
+    return yaml.safe_load((machine.files / f"{name}.yaml").read_text())
+
+
+def test_a_second_install_keeps_every_setting_that_it_does_not_name(machine, node, service, tmp_path):
+    flags = "--grace-period", "1h", "--connect.resume", "15s", "--timeout", "7s", "--connect.headers", "X-Key: sesame"
+    connected(install(machine, node.upstream_url, "web", service, "token", *flags))
+    expected = stored(machine)
+    (tmp_path / "token").unlink()
+
+    done = machine.piko("agent", "install", "http", "web", service.addr, "--connect.resume", "20s")
+    expected["connect"]["resume"] = "20s"
+    assert connected(done) == "web" and fetch(node.proxy, "web").body == b"hello"
+    assert stored(machine) == expected
+    assert "kept grace_period" in done.stdout and "dropped" not in done.stdout and "sesame" not in done.stdout
+
+    # A renewal names only the token.
+    (tmp_path / "token").write_text(token(sub="renewed"))
+    connected(machine.piko("agent", "install", "http", "web", service.addr, "--connect.token-file", "token"))
+    node.wait_line(lambda line: line["msg"] == "upstream connected" and line.get("name") == "renewed")
+    assert stored(machine) == expected
+
+
+def test_unset_drops_a_setting_or_a_section(machine, node, service):
+    def again(*flags):
+        return machine.piko("agent", "install", "http", "web", service.addr, *flags)
+
+    flags = "--grace-period", "1h", "--allow-requests", "GET /a", "--access-log.level", "warn", "--timeout", "7s"
+    connected(install(machine, node.upstream_url, "web", service, "token", *flags))
+    before = stored(machine)
+    for words in (["grace_periode"], [""], ["addr"], ["timeout", "--timeout", "8s"]):
+        done = again("--unset", *words)
+        assert done.returncode == 1 and "--unset: expected" in done.stderr and stored(machine) == before
+
+    unset = "--unset", "grace-period,allow_requests", "--unset", "access_log"
+    connected(done := again(*unset))
+    assert sorted(re.findall(r"^dropped (\S+)", done.stdout, re.MULTILINE)) == ["access_log.level", "allow_requests", "grace_period"]
+    eventually(lambda: fetch(node.proxy, "web", "/b").status == 200)
+    assert set(stored(machine)["listeners"][0]) == {"endpoint_id", "addr", "protocol", "timeout"}
+    assert connected(again(*unset)), "a script can repeat it"
+
+
+def test_a_second_install_of_a_forward_keeps_its_settings_and_added_ports(machine, node):
+    port, other = free_port(), free_port()
+    flags = "--connect.url", node.proxy_url, "--connect.token-file", "token", "--to", "db.corp:5432", "--grace-period", "1s"
+    assert machine.piko("forward", "install", port, "net", *flags).returncode == 0
+    with (machine.files / "forward-net.yaml").open("a") as file:
+        file.write(f"- {{addr: '{other}', endpoint_id: added}}\n")
+    expected = stored(machine, "forward-net")
+
+    done = machine.piko("forward", "install", port, "net", "--log.level", "warn", "--unset", "grace_period")
+    del expected["grace_period"]
+    assert done.returncode == 0 and stored(machine, "forward-net") == expected | {"log": {"level": "warn"}}, done.stderr
+
+
+def test_a_device_keeps_its_name_if_install_names_no_key(machine, node, service):
+    name = connected(install(machine, node.upstream_url, "device-*", service, "key"))
+    assert connected(machine.piko("agent", "install", "http", "device-*", service.addr, "--timeout", "7s")) == name
 
 
 def test_a_second_install_keeps_listeners_that_were_added_to_the_file(machine, node, service):

@@ -62,3 +62,19 @@ def test_a_kept_proxy_of_another_machine_gets_no_token_in_clear(machine, kind: s
     before = file.read_text()
     refused = machine.piko(*words, "--connect.token-file", "token")
     assert refused.returncode == 1 and refused.stderr.endswith("--insecure\n") and file.read_text() == before, refused
+
+
+def test_insecure_and_a_skipped_verification_are_kept_only_for_the_same_url(machine) -> None:
+    def install(*flags: str):
+        return machine.piko("forward", "install", port, "web", *flags)
+
+    port, file = free_port(), machine.files / "forward-web.yaml"
+    install(*CONNECT, "--insecure")
+    assert install("--log.level", "warn").returncode == 0 and "insecure: true" in (before := file.read_text())
+    refused = install("--connect.url", "http://other.invalid:8001")
+    assert refused.returncode == 1 and refused.stderr.endswith("--insecure\n") and file.read_text() == before, refused
+
+    install("--connect.url", "https://piko.invalid", "--connect.tls.insecure-skip-verify", "--insecure")
+    assert install().returncode == 0 and "insecure_skip_verify" in file.read_text()
+    moved = install("--connect.url", "https://other.invalid")
+    assert "dropped connect.tls.insecure_skip_verify" in moved.stdout and "insecure" not in file.read_text(), moved

@@ -47,16 +47,18 @@ struct AgentLine {
             + ["exclusive", "allow", "log.level", "config.path"]
     }
 
+    /// - Parameter keep: for `install` with flags: adds the installed settings.
     static func load(
         _ arguments: [String], flags: [ConfigurationKey<ListenerConfiguration>], help: CommandHelp,
-        isInstall: Bool = false
+        isInstall: Bool = false, keep: ((inout Loaded<Self>) throws -> Void)? = nil
     ) throws -> Loaded<Self> {
         let keys = AgentConfiguration.keys.under("", \AgentLine.configuration)
         var defaults = Self()
         defaults.configuration.inspect.enabled = StandardDescriptors.hasTerminal
         var loaded = try Loaded.read(
             arguments, into: defaults, flags: flags.under("", \.listener) + keys, fileKeys: keys, help: help,
-            isInstall: isInstall)
+            isInstall: isInstall, takesUnset: keep != nil)
+        try keep?(&loaded)
         try loaded.completeConnection(for: \.configuration.connect, keys: keys, isInstall: isInstall)
         return loaded
     }

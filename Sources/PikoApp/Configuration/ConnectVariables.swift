@@ -12,6 +12,10 @@ private struct ConnectVariable {
     let path: String
     let text: String
 
+    static var url: Self? { Self("PIKO_CONNECT_URL", path: "connect.url") }
+    static var token: Self? { Self("PIKO_CONNECT_TOKEN", path: "connect.token") }
+    static var tokenFile: Self? { Self("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file") }
+
     /// nil if the variable is unset or empty.
     init?(_ name: String, path: String) {
         guard let text = Environment[name]?.trimmed, !text.isEmpty else { return nil }
@@ -22,16 +26,12 @@ private struct ConnectVariable {
 }
 
 extension Loaded {
-    /// Fills in what the flags and the file leave open. What a variable or the token sets joins `settings`.
-    /// - Parameter isInstall: the result is for a service, which has no login.
-    mutating func completeConnection<Connect: ServerConnectionSettings>(
-        for part: WritableKeyPath<Configuration, Connect>, keys: [ConfigurationKey<Configuration>],
-        isInstall: Bool = false
-    ) throws {
+    /// What the flags, the file and the variables offer for the server, the token and the trust.
+    func connectSources<Connect: ServerConnectionSettings>(
+        for part: WritableKeyPath<Configuration, Connect>, isInstall: Bool
+    ) -> ConnectSources {
         let connect: Connect = configuration[keyPath: part]
-        let url: ConnectVariable? = ConnectVariable("PIKO_CONNECT_URL", path: "connect.url")
-        let token: ConnectVariable? = ConnectVariable("PIKO_CONNECT_TOKEN", path: "connect.token")
-        let tokenFile: ConnectVariable? = ConnectVariable("PIKO_CONNECT_TOKEN_FILE", path: "connect.token_file")
+        let (url, token, tokenFile) = (ConnectVariable.url, ConnectVariable.token, ConnectVariable.tokenFile)
 
         var sources: ConnectSources = ConnectSources(port: Connect.port)
         sources.url = setsURL(part) ? connect.url : nil
@@ -44,7 +44,19 @@ extension Loaded {
         } else if token == nil, let path = tokenFile?.text, isInstall || !isEmptyOptionalSecret(path) {
             sources.tokenFileVariable = (try? TokenFile.read(path, otherwise: "")) ?? ""
         }
+        return sources
+    }
 
+    /// Fills in what the flags and the file leave open. What a variable or the token sets joins `settings`.
+    /// - Parameter isInstall: the result is for a service, which has no login.
+    mutating func completeConnection<Connect: ServerConnectionSettings>(
+        for part: WritableKeyPath<Configuration, Connect>, keys: [ConfigurationKey<Configuration>],
+        isInstall: Bool = false
+    ) throws {
+        let connect: Connect = configuration[keyPath: part]
+        let (url, token, tokenFile) = (ConnectVariable.url, ConnectVariable.token, ConnectVariable.tokenFile)
+
+        var sources: ConnectSources = connectSources(for: part, isInstall: isInstall)
         let logins: [SavedLogin] = SavedLogin.current(for: Connect.port)
         sources.logins = isInstall ? [] : logins
         let choice: ServerChoice = sources.choose()
@@ -92,7 +104,7 @@ extension Loaded {
     /// Whether the user has set `connect.url`. It applies the file to a copy with an invalid port, because a comparison
     /// with the default would miss a file that sets the default URL.
     private func setsURL(_ part: WritableKeyPath<Configuration, some ServerConnectionSettings>) -> Bool {
-        if settings.contains(where: { $0.path == "connect.url" }) { return true }
+        if (settings.map(\.path) + kept.general.map(\.path)).contains("connect.url") { return true }
 
         var other: Configuration = configuration
         other[keyPath: part].url.port = 0

@@ -29,6 +29,10 @@ struct Loaded<Configuration> {
     var connection: (sources: ConnectSources, choice: ServerChoice)?
     /// Whether `install` was given `--connect.tls.pin ""`.
     private(set) var dropsSavedPin: Bool = false
+    /// The flags of an `install` that keeps settings.
+    private(set) var installation: InstallFlags = InstallFlags()
+    /// The installed settings that have joined the configuration.
+    var kept: KeptSettings = KeptSettings()
     /// What works, but probably not as the user wants.
     var warnings: [ConfigurationWarning] = []
     /// Further lines for the output of `--config.check`.
@@ -50,11 +54,13 @@ struct Loaded<Configuration> {
     static func read(
         _ arguments: [String], into defaults: Configuration, flags: [ConfigurationKey<Configuration>],
         fileKeys: [ConfigurationKey<Configuration>], help: CommandHelp, isInstall: Bool = false,
-        defaultFile: (() throws -> String?)? = nil
+        takesUnset: Bool = false, defaultFile: (() throws -> String?)? = nil
     ) throws -> Loaded {
         var loaded = Loaded(defaults)
         let fileFlags = FileOptions.keys.under("config", \Loaded.file)
-        let all = flags.under("", \Loaded.configuration) + fileFlags
+        let installFlags: [ConfigurationKey<Loaded>] =
+            takesUnset ? InstallFlags.keys.under("", \Loaded.installation) : []
+        let all = flags.under("", \Loaded.configuration) + installFlags + fileFlags
         let reader = FlagReader(all)
         var given = try reader.split(arguments)
         loaded.dropsSavedPin = isInstall && given.removeEmptyPin()
@@ -74,7 +80,7 @@ struct Loaded<Configuration> {
         loaded.rest = given.rest
         loaded.countBeforeDashes = given.countBeforeDashes
         loaded.usage = String(help.usage.prefix { $0 != "\n" })
-        loaded.settings = reader.settings(given).filter { !$0.path.hasPrefix("config.") }
+        loaded.settings = reader.settings(given).filter { !$0.path.hasPrefix("config.") && $0.path != "unset" }
         // A service does not inherit the variable.
         if isInstall, !paths.contains("insecure") { loaded.settings += reader.insecureSetting(of: loaded) }
         return loaded

@@ -31,7 +31,8 @@ struct Forward: Command {
         let keys = ForwardConfiguration.keys
         var loaded = try Loaded.read(
             arguments, into: ForwardConfiguration(), flags: flags ?? keys, fileKeys: keys, help: help,
-            isInstall: isInstall)
+            isInstall: isInstall, takesUnset: isInstall)
+        if isInstall { try loaded.keepInstalledSettings() }
         try loaded.completeConnection(for: \.connect, keys: keys, isInstall: isInstall)
         return loaded
     }

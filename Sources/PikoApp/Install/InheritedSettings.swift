@@ -16,18 +16,10 @@ extension InstalledService {
         -> [FlagSetting]
     {
         var settings = try inheritedSettings(beside: given, connect: agent.connect, origin: origin)
-        if writesFiles, agent.connect.deviceID.isEmpty, let deviceID {
+        if writesFiles, agent.connect.deviceID.isEmpty, !isUnset("connect.device_id"), let deviceID {
             settings.append(FlagSetting("connect.device_id", deviceID))
         }
-        return settings + inheritedMetricsAddress(beside: given)
-    }
-
-    /// Names the installed settings, such as `grace_period`, that no flag repeats. They return to their defaults.
-    func printDroppedSettings(beside given: [FlagSetting]) {
-        let known: [String] = given.map(\.path) + ["listeners", "ports", "connect.token", "connect.token_file"]
-        for leaf in stored?.leaves ?? [] where !known.contains(leaf.path) && !leaf.path.hasPrefix("listeners.") {
-            print("dropped \(UntrustedText.escaped(leaf.path, for: .terminal)) of the installed service")
-        }
+        return origin == .flags ? settings : settings + inheritedMetricsAddress(beside: given)
     }
 
     /// Returns the outbound proxy if the flags lack one, from the environment or else from the installed file.
@@ -49,7 +41,14 @@ extension InstalledService {
         return [FlagSetting(path, proxy?.text ?? installed)]
     }
 
-    func storedText(at path: String) -> String { stored?.value(at: path)?.text ?? "" }
+    /// Empty if the setting is missing, or if `--unset` drops it.
+    func storedText(at path: String) -> String { isUnset(path) ? "" : stored?.value(at: path)?.text ?? "" }
+
+    /// The URL that the installed service dials.
+    var storedURL: ConfiguredURL {
+        let usual: ConfiguredURL = ConnectSources(port: role == "agent" ? .upstream : .proxy).choose().url
+        return ConfiguredURL(server: stored?.value(at: "connect.url")?.text ?? "", usualPort: usual.port) ?? usual
+    }
 
     /// Chooses the trust again, now that the installed service is known, and adds it to the settings.
     /// - Throws: if the token alone would move the service to another URL, or make it trust another key.
@@ -59,21 +58,20 @@ extension InstalledService {
         guard var (sources, choice) = loaded.connection else { return }
         let hasNoOwnTrust: Bool = choice.trustSource == .default
         let tokenPin: KeyPins? = choice.trustSource == .token ? choice.trust.pin : nil
+        let dropsPin: Bool = loaded.dropsSavedPin || isUnset("connect.tls.pin")
         let saved: ServerTrust = ServerTrust(
-            pin: loaded.dropsSavedPin ? nil : KeyPins(storedText(at: "connect.tls.pin")),
+            pin: dropsPin ? nil : KeyPins(storedText(at: "connect.tls.pin")),
             rootCAs: storedText(at: "connect.tls.root_cas"))
 
         if exists, !FileSystem.isSameFile(file, loaded.file.path) {
-            let usual: ConfiguredURL = ConnectSources(port: role == "agent" ? .upstream : .proxy).choose().url
-            let url: ConfiguredURL =
-                ConfiguredURL(server: storedText(at: "connect.url"), usualPort: usual.port) ?? usual
+            let url: ConfiguredURL = storedURL
             // A file may omit a CA bundle on purpose, so it inherits only the further pins beside its token's.
             let inherited: ServerTrust = ServerTrust(pin: choice.trustSource == .token ? saved.pin : nil)
             sources.replaced = (url, loaded.file.path.isEmpty ? saved : inherited)
             choice = sources.choose()
 
             let isNewKey: Bool =
-                choice.trustSource == .token && !loaded.dropsSavedPin && (saved.pin != nil || saved.rootCAs.isEmpty)
+                choice.trustSource == .token && !dropsPin && (saved.pin != nil || saved.rootCAs.isEmpty)
             if url.isSame(as: choice.url) ? isNewKey : choice.urlSource == .token {
                 let keep: String = " To keep the installed one, pass \(Self.flags(for: url, pin: saved.pin))."
                 throw CommandExit.failure(
@@ -84,7 +82,7 @@ extension InstalledService {
 
             // A saved CA bundle may still trust a leaked key, so a token for a new key adds its pin.
             let tokenFile: String = loaded.configuration[keyPath: part].tokenFile
-            if let tokenPin, !loaded.dropsSavedPin, mayBeNewKey(tokenPin, in: tokenFile, savedPin: saved.pin) {
+            if let tokenPin, !dropsPin, mayBeNewKey(tokenPin, in: tokenFile, savedPin: saved.pin) {
                 choice.trust.pin = tokenPin
             }
         }

@@ -15,22 +15,27 @@ struct AgentInstall: KeyedCommand {
         commandName: "install", abstract: "Install an agent as a systemd service.",
         subcommands: AgentServiceCommands.installCommands)
 
-    static func run(
-        _ kind: ServiceProtocol, _ flags: [ConfigurationKey<ListenerConfiguration>],
-        _ arguments: [String]
-    ) throws {
-        let help = CommandHelp(
+    private static func help(for kind: ServiceProtocol) -> CommandHelp {
+        CommandHelp(
             usage: "agent install \(kind.rawValue) [ENDPOINT] ADDR [flags]",
             about: """
                 Runs 'piko agent \(kind.rawValue)' now and at each boot, as the systemd service
                 piko-agent@ENDPOINT. Your flags are saved in /etc/piko/agent-ENDPOINT.yaml. Needs root.
 
                 Waits a few seconds for the tunnel. To change the flags, run the command again. It keeps
-                the listener's restrictions, such as allow_requests, unless a flag replaces them.
+                the settings that you do not name. --unset KEY drops one.
                 """,
-            usual: AgentLine.usualFlags(kind))
+            usual: AgentLine.usualFlags(kind) + ["unset"])
+    }
+
+    static func run(
+        _ kind: ServiceProtocol, _ flags: [ConfigurationKey<ListenerConfiguration>],
+        _ arguments: [String]
+    ) throws {
         var loaded = try AgentLine.one(kind) {
-            try AgentLine.load(arguments, flags: flags, help: help, isInstall: true)
+            try AgentLine.load(arguments, flags: flags, help: help(for: kind), isInstall: true) {
+                try $0.keepInstalledSettings(for: kind, flags: flags)
+            }
         } name: { address, agent in
             try InstalledService.checkAddressNotInstalled(address)
             return try AgentLine.namePrefix(for: agent) + EndpointName.random()
@@ -45,7 +50,8 @@ struct AgentInstall: KeyedCommand {
         let tokenFile: String = loaded.configuration.configuration.connect.tokenFile
         // The agent of a device writes its own token into the folder.
         let isDevice = DeviceIdentityFile.TokenKind(file: tokenFile) != .ordinary
-        let service = InstalledService(role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice)
+        let service = InstalledService(
+            role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice, options: loaded.installation)
         // A second service would serve the endpoint without the restrictions of the first.
         let owner = InstalledService.agents.first { $0.hasListener(for: listener.endpointID) }
         if let owner, !service.hasListener(for: listener.endpointID) {
@@ -56,16 +62,22 @@ struct AgentInstall: KeyedCommand {
         try agent.connect.resolveRoute()
         let inherited = try service.inheritedSettings(beside: loaded.settings, of: agent, origin: .flags)
         let settings: [FlagSetting] = loaded.settings + inherited
+        let kept: KeptSettings = loaded.kept
         try service.install(serving: listener.endpointID) { copy in
-            let own = YAMLNode.mapping(settings.filter { listenerPaths.contains($0.path) }.map(copy))
-                .adding("endpoint_id", .text(listener.endpointID)).adding("addr", .text(listener.addr))
-                .adding("protocol", .text(kind.rawValue))
-            let listeners = try service.listeners(updatedWith: own, supportedKeys: listenerPaths)
+            let named: [YAMLNode.Leaf] = settings.map { copy($0).leaf }
+            let arguments: [YAMLNode.Leaf] = [
+                ("endpoint_id", .text(listener.endpointID)), ("addr", .text(listener.addr)),
+                ("protocol", .text(kind.rawValue)),
+            ]
+            let ofListener: [YAMLNode.Leaf] = named.filter { listenerPaths.contains($0.path) }
+            let own = YAMLNode.mapping(leaves: ofListener + arguments + kept.entry)
             try service.checkConnectionIsKept(by: agent, names: loaded.names, inherited: inherited, origin: .flags)
             try service.inheritDisableAll()
-            service.printDroppedSettings(beside: settings)
-            return YAMLNode.mapping(settings.filter { !listenerPaths.contains($0.path) }.map(copy))
-                .adding("listeners", YAMLNode(content: .sequence(listeners)))
+
+            let new = YAMLNode.mapping(leaves: named.filter { !listenerPaths.contains($0.path) } + kept.general)
+                .adding("listeners", YAMLNode(content: .sequence(service.listeners(updatedWith: own))))
+            service.printDroppedSettings(missingIn: new)
+            return new
         }
         try reportServices(of: agent.listeners)
     }
@@ -105,8 +117,11 @@ struct ForwardInstall: KeyedCommand {
             about: """
                 Runs 'piko forward' now and at each boot, as the systemd service piko-forward@ENDPOINT.
                 Your flags are saved in /etc/piko/forward-ENDPOINT.yaml. Needs root.
+
+                To change the flags, run the command again. It keeps the settings that you do not name.
+                --unset KEY drops one.
                 """,
-            usual: Forward.usualFlags)
+            usual: Forward.usualFlags + ["unset"])
         var loaded = try ForwardTCP.load(arguments, help, isInstall: true)
         guard loaded.configuration.ports.count == 1, loaded.configuration.command == nil else {
             throw CommandExit.failure("expected one port for a service; usage: piko \(help.usage)")
@@ -115,15 +130,20 @@ struct ForwardInstall: KeyedCommand {
         try loaded.endIfOnlyChecked()
         _ = try loaded.installable()
         let (port, connect) = (loaded.configuration.ports[0], loaded.configuration.connect)
-        let service = InstalledService(role: "forward", name: port.endpointID)
+        let service = InstalledService(role: "forward", name: port.endpointID, options: loaded.installation)
         try service.completeTrust(of: &loaded, at: \.connect)
         let settings = try loaded.settings + service.inheritedSettings(beside: loaded.settings, connect: connect)
+        let kept: KeptSettings = loaded.kept
         try service.install { copy in
-            service.printDroppedSettings(beside: settings)
-            let own = YAMLNode.mapping(settings.filter { $0.path == "to" })
-                .adding("addr", .text(port.addr)).adding("endpoint_id", .text(port.endpointID))
-            return YAMLNode.mapping(settings.filter { $0.path != "to" }.map(copy))
-                .adding("ports", YAMLNode(content: .sequence([own])))
+            let named: [YAMLNode.Leaf] = settings.map { copy($0).leaf }
+            let arguments: [YAMLNode.Leaf] = [("addr", .text(port.addr)), ("endpoint_id", .text(port.endpointID))]
+            let own = YAMLNode.mapping(leaves: named.filter { $0.path == "to" } + arguments + kept.entry)
+            let ports: [YAMLNode] = [own] + service.ports(for: port.endpointID).others
+
+            let new = YAMLNode.mapping(leaves: named.filter { $0.path != "to" } + kept.general)
+                .adding("ports", YAMLNode(content: .sequence(ports)))
+            service.printDroppedSettings(missingIn: new)
+            return new
         }
     }
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Keeps a later `install` from lifting a restriction of an installed agent, such as `allow`, by omitting it. An
-// installation from flags inherits the restriction. An installation from a file that omits it is refused, because piko
+// installation from flags keeps the restriction. An installation from a file that omits it is refused, because piko
 // must not add settings to a file that the user has reviewed. Main thread.
 
 import PikoAgent
@@ -14,20 +14,26 @@ extension InstalledService {
         "bandwidth_limit",
     ]
 
-    /// Returns the installed listeners, with `listener` in place of the installed one for the same endpoint. The new
-    /// listener inherits the restrictions of the one that it replaces.
-    /// - Parameter supportedKeys: the flags of the listener's protocol.
-    func listeners(updatedWith listener: YAMLNode, supportedKeys: Set<String>) throws -> [YAMLNode] {
-        // The other listeners stay: one of them, such as SSH, may be the only access to the machine.
+    /// Returns the settings that the endpoint's installed listener passes on. With another protocol, those are the ones
+    /// that the new protocol has too.
+    /// - Parameter supportedKeys: the flags of the new protocol.
+    /// - Throws: if a restriction cannot stay.
+    func listenerSettings(
+        of endpoint: String, keptFor kind: ServiceProtocol, beside flags: [FlagSetting], supportedKeys: Set<String>
+    ) throws -> [YAMLNode.Leaf] {
+        let listener = YAMLNode.mapping(flags).adding("endpoint_id", .text(endpoint))
+            .adding("protocol", .text(kind.rawValue))
         var others = listeners
-        guard let old = Self.removeMatchingListener(for: listener, from: &others) else { return [listener] + others }
+        guard let old = Self.removeMatchingListener(for: listener, from: &others) else { return [] }
 
-        let kept = Self.restrictions(of: old, missingIn: listener)
-        if Self.protocolName(of: old) != Self.protocolName(of: listener),
-            let lost = kept.first(where: { $0.path != "enabled" && !supportedKeys.contains($0.path) })
-        {
-            throw CommandExit.failure(
-                "\(lost.path): a \(Self.protocolName(of: listener)) listener cannot keep it; \(adviceToLift)")
+        var kept = settings(of: old, keptBeside: flags).filter { $0.path != "protocol" }
+        if Self.protocolName(of: old) != kind.rawValue {
+            let supported: Set<String> = supportedKeys.union(["enabled"])
+            let restrictions: [String] = Self.restrictions(of: old, missingIn: listener).map(\.path)
+            if let lost = restrictions.first(where: { !supported.contains($0) && !isUnset($0) }) {
+                throw CommandExit.failure("\(lost): a \(kind.rawValue) listener cannot keep it; add --unset \(lost)")
+            }
+            kept.removeAll { !supported.contains($0.path) }
         }
 
         let updated = YAMLNode.mapping(leaves: listener.leaves + kept)
@@ -35,12 +41,19 @@ extension InstalledService {
         if roles.allSatisfy({ updated[$0]?.text.flatMap { ValueType<Bool>.boolean.read([$0]) } == true }),
             let role = kept.first(where: { roles.contains($0.path) })
         {
-            throw CommandExit.failure("\(role.path): a standby cannot be exclusive; \(adviceToLift)")
+            throw CommandExit.failure("\(role.path): a standby cannot be exclusive; add --unset \(role.path)")
         }
+        return kept
+    }
 
-        for leaf in kept { print("kept \(leaf.path) of the installed service") }
-        Self.printChanges(from: old, to: updated)
-        return [updated] + others
+    /// Returns the installed listeners, with `listener` in place of the installed one for the same endpoint.
+    func listeners(updatedWith listener: YAMLNode) -> [YAMLNode] {
+        // The other listeners stay: one of them, such as SSH, may be the only access to the machine.
+        var others = listeners
+        if let old = Self.removeMatchingListener(for: listener, from: &others) {
+            Self.printChanges(from: old, to: listener)
+        }
+        return [listener] + others
     }
 
     /// Throws if a listener of the new file lacks a restriction of the installed listener that it replaces.

@@ -14,6 +14,7 @@ struct InstalledService {
     let name: String?
     /// Whether the service may replace the copied files.
     var writesFiles = false
+    var options: InstallFlags = InstallFlags()
 
     static let directory = "/etc/piko"
     private static let mark = "# Written by piko install. piko uninstall removes this file.\n"
@@ -59,6 +60,18 @@ struct InstalledService {
     }
 
     var exists: Bool { FileSystem.exists(file) }
+
+    /// Whether an `install` with flags has written the configuration.
+    var isFromFlags: Bool { (try? YAMLFile.text(file))?.hasPrefix(Self.mark) ?? false }
+
+    func isUnset(_ path: String) -> Bool { options.unsets(path) }
+
+    /// The installed forward's first port for the endpoint, and its other ports.
+    func ports(for endpoint: String) -> (own: YAMLNode?, others: [YAMLNode]) {
+        var ports: [YAMLNode] = stored?.entries(of: "ports") ?? []
+        let own: YAMLNode? = ports.firstIndex { $0["endpoint_id"]?.text == endpoint }.map { ports.remove(at: $0) }
+        return (own, ports)
+    }
 
     /// The listeners that the agent has now.
     var listeners: [YAMLNode] { stored?.listeners ?? [] }
@@ -132,8 +145,8 @@ struct InstalledService {
         if origin == .flags, previous.hasPrefix(Self.copyMark) {
             throw CommandExit.failure("\(file) was installed from a file; run 'piko agent install --config.path FILE'")
         }
-        if role == "agent", stored == nil {
-            throw CommandExit.failure("\(file) is not valid YAML, so its restrictions cannot be kept; correct it first")
+        if stored == nil {
+            throw CommandExit.failure("\(file) is not valid YAML, so its settings cannot be kept; correct it first")
         }
     }
 
@@ -238,11 +251,13 @@ extension YAMLNode {
 
     func value(at path: String) -> YAMLNode? { leaves.first { $0.path == path }?.node }
 
-    /// Those of an agent's configuration. A single listener needs no list.
-    var listeners: [YAMLNode] {
-        guard let node = self["listeners"] else { return [] }
+    var listeners: [YAMLNode] { entries(of: "listeners") }
+
+    /// The elements of a list of mappings. A single one needs no list.
+    func entries(of key: String) -> [YAMLNode] {
+        guard let node = self[key] else { return [] }
         return switch node.content {
-        case .sequence(let listeners): listeners
+        case .sequence(let entries): entries
         case .mapping: [node]
         case .scalar: []
         }

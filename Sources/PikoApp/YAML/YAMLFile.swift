@@ -92,7 +92,7 @@ extension YAMLNode {
     }
 
     /// Converts the tree to PikoCore's format, with the values of the variables.
-    fileprivate func configuration(_ variables: EnvironmentExpansion?) -> ConfigurationNode {
+    func configuration(_ variables: EnvironmentExpansion?) -> ConfigurationNode {
         let content: ConfigurationNode.Content =
             switch content {
             case .scalar(let text, let isQuoted): Self.content(of: text, isQuoted: isQuoted, isNull: isNull, variables)

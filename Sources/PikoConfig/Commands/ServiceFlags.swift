@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The flags of `piko agent enable`, `disable` and `uninstall`.
+// The flags of `piko agent enable`, `disable`, `install` and `uninstall`.
 
 import PikoCore
 
@@ -38,6 +38,45 @@ public struct EnableDisableFlags: Equatable, Sendable {
         return makeSharedKeys(allHelp: "Undo 'disable --all'. A listener that is disabled by itself stays disabled.")
             + [ConfigurationKey("for", \Self.window, type, help)]
     }
+}
+
+public struct InstallFlags: Equatable, Sendable {
+    /// The keys or sections that the installed service loses, in the spelling of a file or of a flag.
+    private var unset: [String] = []
+
+    public init() {}
+
+    public static var keys: [ConfigurationKey<Self>] {
+        [
+            .init(
+                "unset", \.unset, .texts.neverEmpty("the name of a key"),
+                "Drop these keys or sections of the installed service, such as grace_period or access_log.")
+        ]
+    }
+
+    public func unsets(_ path: String) -> Bool { unset.contains { Self.key($0, covers: path) } }
+
+    /// Throws for a key that does not exist, or that a flag sets.
+    public func check(among paths: [String], named: [String]) throws(ConfigurationError) {
+        for key in unset {
+            guard paths.contains(where: { Self.key(key, covers: $0) }),
+                !Self.fixedKeys.contains(Self.spelledAsInFile(key))
+            else {
+                throw .expected("an optional key, such as grace_period", at: "--unset", got: key)
+            }
+            if named.contains(where: { $0 == Self.spelledAsInFile(key) }) {
+                throw .expected("a key that this command does not set", at: "--unset", got: key)
+            }
+        }
+    }
+
+    private static let fixedKeys: Set<String> = ["listeners", "ports", "endpoint_id", "addr", "protocol"]
+
+    private static func key(_ key: String, covers path: String) -> Bool {
+        "\(path).".hasPrefix("\(spelledAsInFile(key)).")
+    }
+
+    private static func spelledAsInFile(_ key: String) -> String { String(key.map { $0 == "-" ? "_" : $0 }) }
 }
 
 public struct UninstallFlags: Equatable, Sendable {

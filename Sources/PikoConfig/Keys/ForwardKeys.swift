@@ -60,7 +60,7 @@ extension ForwardPortConfiguration {
     static let targetHelp = "Target host:port, if 'piko agent network' serves the endpoint."
 
     /// The keys of an element of `ports`.
-    static var keys: [ConfigurationKey<Self>] {
+    public static var keys: [ConfigurationKey<Self>] {
         [
             .init("addr", \.addr, .text, "Local address: a port, host:port or unix:/path. Port 0 takes a free one."),
             .init("endpoint_id", \.endpointID, .endpoint, "The endpoint to forward to."),
