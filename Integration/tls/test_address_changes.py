@@ -73,6 +73,29 @@ def problems(server):
     return lambda: server.node.ask("/status/problems", operator).body.decode()
 
 
+def test_status_shows_the_pin_of_the_served_key_and_init_that_of_the_next_one(piko, server):
+    def status(*flags):
+        return succeeded(piko.run("server", "status", "--config.path", server.folder / "server.yaml", *flags))
+
+    following = Server(piko, "next")
+    assert f"\npin of the key: {following.pin}\n" in following.printed
+    assert status().endswith(f"\npin of the served key: {server.pin}\n")
+
+    take_key(server, following.folder)
+    server.node.reload()
+    eventually(lambda: json.loads(status("-o", "json"))["pins"] == dict.fromkeys(("proxy", "upstream"), following.pin))
+
+
+@pytest.mark.namespaces
+def test_install_without_a_token_keeps_the_token_and_changes_the_pins(piko, server, service, machine):
+    words, both = ["agent", "install", "tcp", "db", service.addr], f"{server.pin};{Server(piko, 'new').pin}"
+    assert machine.piko(*words, "--connect.token-file", server.token("agent", "db")).returncode == 0
+    for flags, pin in (([PIN, both], both), ([], both), (["--unset", "connect.tls.pin"], server.pin)):
+        done = machine.piko(*words, *flags)
+        assert done.returncode == 0, done.stderr
+        assert yaml.safe_load((machine.files / "agent-db.yaml").read_text())["connect"]["tls"]["pin"] == pin
+
+
 def test_several_logins(piko, user):
     staging, production = Server(piko, "staging").start(), Server(piko, "production").start()
 

@@ -13,7 +13,7 @@ struct StatusQuery {
     var about: String
     /// The path of the page after "/status/".
     var page: String
-    /// The page with what one node has, for `--forward` and for servers without the other page.
+    /// The page with what one node has, for `--forward`.
     var pageOfOne: String?
     /// Additional keys besides the common ones.
     var keys: [ConfigurationKey<StatusConfiguration>] = []
@@ -31,8 +31,7 @@ struct StatusQuery {
         if configuration.output == .table, format != .table {
             throw CommandExit.failure("--output: expected yaml or json, got \"table\"")
         }
-        let older = pageOfOne.map { configuration.addingFilters(to: "/status/\($0)") }
-        let answer = try Self.ask(configuration.addingFilters(to: path), configuration, otherwise: older)
+        let answer = try Self.ask(configuration.addingFilters(to: path), configuration)
         var shaped = try shape(try StatusAnswer.read(answer), configuration)
         if configuration.output ?? format == .table { shaped = TerminalNodeNames(configuration).adding(to: shaped) }
         throw CommandExit.text(shaped.printed(as: configuration.output ?? format))
@@ -55,16 +54,12 @@ struct StatusQuery {
     }
 
     /// Returns the answer of the admin port.
-    /// - Parameter older: the page of servers that do not have the first one yet.
-    static func ask(_ path: String, _ configuration: StatusConfiguration, otherwise older: String? = nil) throws
-        -> String
-    {
+    static func ask(_ path: String, _ configuration: StatusConfiguration) throws -> String {
         let forward = configuration.forward
         let query: QueryFields = ["forward": forward]
         do {
             return try AdminQuery.get(forward.isEmpty ? path : query.appended(to: path), of: configuration)
         } catch {
-            if let older, error.status == 404 { return try ask(older, configuration) }
             throw failure(error, configuration)
         }
     }

@@ -16,7 +16,8 @@ struct StatusSummaryCommand: KeyedCommand {
         let help = CommandHelp(
             usage: "server status [flags]",
             about: """
-                Prints whether a node is ready, its own tunnels, its peers and current problems.
+                Prints whether a node is ready, its own tunnels, its peers, current problems, and the pin
+                of the TLS key that it serves.
                 """)
 
         let (configuration, rest) = try StatusQuery.read(arguments, help)
@@ -29,22 +30,22 @@ struct StatusSummaryCommand: KeyedCommand {
         let agents = try page("/status/upstream/agents\(isTable ? "?limit=\(Self.maxTunnels)" : "")")
         let nodes = try page("/status/cluster/nodes")
         let filter = isTable ? "?state=\(Self.impairedStates.joined(separator: ","))&limit=\(Self.maxTunnels)" : ""
-        // Older nodes do not have this page.
-        let endpoints = (try? page("/status/endpoints\(filter)")) ?? YAMLNode(content: .sequence([]))
+        let endpoints = try page("/status/endpoints\(filter)")
+        let overview = try page("/status/overview?limit=0")
         if let format = configuration.output, !isTable {
             let all = YAMLNode.mapping([]).adding("node", node).adding("agents", agents).adding("nodes", nodes)
-            throw CommandExit.text(all.adding("endpoints", endpoints).printed(as: format))
+                .adding("endpoints", endpoints).adding("pins", overview["pins"] ?? .mapping([]))
+            throw CommandExit.text(all.printed(as: format))
         }
 
         // While the node starts or stops, this page returns 503, so an error means "not ready".
         let isReady = (try? StatusQuery.ask("/ready", configuration)) != nil
-        let overview = try page("/status/overview?limit=0")
         let state = isReady ? "is ready" : "is not ready"
         let isTerminal = OpenFile.standardOutput.isTerminal
         let name = node.shown("id") + (isTerminal ? " (\(node.shown("proxy_addr")))" : "")
         let head = "node \(name) \(state)\(Self.formatTotals(overview["total"]))"
 
-        // Older nodes and those without diagnostics do not have this page.
+        // The summary is useful even if this page fails.
         let problems = try? ProblemListResponse(from: configuration)
         // Omit the problem "No agent is connected", because the section about agents already shows that.
         let otherProblems = problems?.lines(omittingKind: "no_agents") ?? []
@@ -54,14 +55,13 @@ struct StatusSummaryCommand: KeyedCommand {
         let needsNote = !agents.items.isEmpty && nodes.items.count > 1
         if needsNote, isTerminal { tunnels += "\n\(note)" }
         let impaired = Self.formatImpairedEndpoints(endpoints, counts: overview["states"])
-        // Older servers do not have this page.
         let rotation = (try? page(StatusSecretsCommand.path)).flatMap {
             StatusSecretsCommand.formatRotationSummary($0, from: configuration, maxRows: Self.maxTunnels)
         }
 
         let parts =
             [head, tunnels, impaired, rotation ?? ""] + Self.formatNodes(nodes) + [
-                otherProblems.joined(separator: "\n")
+                otherProblems.joined(separator: "\n"), Self.formatPins(overview["pins"]),
             ]
         print(parts.filter { !$0.isEmpty }.joined(separator: "\n\n"))
 
@@ -73,13 +73,20 @@ struct StatusSummaryCommand: KeyedCommand {
         throw CommandExit.code(0)
     }
 
-    /// Returns the node's uptime and request counts. Older nodes do not report them.
+    /// Returns the node's uptime and request counts.
     private static func formatTotals(_ total: YAMLNode?) -> String {
         func integerField(_ name: String) -> Int { total?[name]?.text.flatMap { Int($0) } ?? 0 }
-        guard total != nil else { return "" }
         let minutes = integerField("seconds") / 60
         let uptime = minutes < 60 ? "\(minutes)m" : "\(minutes / 60)h\(minutes % 60)m"
         return ", up \(uptime); requests: \(integerField("requests")), errors (5xx): \(integerField("errors"))"
+    }
+
+    private static func formatPins(_ pins: YAMLNode?) -> String {
+        let all: [(port: String, pin: String)] = ["proxy", "upstream"].compactMap { port in
+            pins?[port]?.text.flatMap { KeyPins($0) }.map { (port: port, pin: $0.description) }
+        }
+        if Set(all.map(\.pin)).count == 1 { return "pin of the served key: \(all[0].pin)" }
+        return all.map { "pin of the key of the \($0.port) port: \($0.pin)" }.joined(separator: "\n")
     }
 
     private static func formatNoAgents(nodes: YAMLNode) -> String {

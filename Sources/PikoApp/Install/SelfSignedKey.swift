@@ -13,7 +13,7 @@ struct SelfSignedKey {
 
     var paths: (certificate: String, key: String) { ("\(folder)/tls.crt", "\(folder)/tls.key") }
 
-    /// Returns a message about each file. Tokens pin the key, so an existing one stays. Older agents trust the
+    /// Returns a message about each file. Tokens pin the key, so an existing one stays. Clients may trust the
     /// certificate itself, so that stays, too, if it is for this key and host.
     func writeFiles() throws -> [String] {
         let hasKey: Bool = InstalledService.exists(paths.key)

@@ -57,7 +57,8 @@ struct ServerInitCommand: KeyedCommand {
                 let text: String = "\(address.host) is a loopback address, so tokens work only on this machine"
                 Console.writeError("piko: warning: address: \(text)\n")
             }
-            let lines = written + [""] + setup.nextSteps(for: loaded.configuration)
+            let pin: [String] = loaded.configuration.proxy.auth.server.map { ["pin of the key: \($0.pin)"] } ?? []
+            let lines = written + pin + [""] + setup.nextSteps(for: loaded.configuration)
             throw CommandExit.text(lines.map { UntrustedText.escaped($0, for: .terminal) }.joined(separator: "\n"))
         } catch let error as DurableFile.Failure {
             throw CommandExit.failure("cannot write \(error)")
@@ -207,7 +208,7 @@ private struct ServerInitWriter {
             "  \(piko) token client my-db --name ann\(source) > ann.token",
             "Check the server:",
             "  \(piko) server status\(source)",
-        ] + (server.proxy.auth.server.map { Self.steps(toReach: $0, certificate: server.proxy.tls.cert) } ?? [])
+        ] + (server.proxy.auth.server.map { Self.steps(toReach: $0) } ?? [])
     }
 
     private static func ports(of server: ServerConfiguration) -> [String] {
@@ -227,7 +228,7 @@ private struct ServerInitWriter {
         return ["The server opens these ports:"] + tcpAndGossip + [datagrams]
     }
 
-    private static func steps(toReach server: PinnedServer, certificate: String) -> [String] {
+    private static func steps(toReach server: PinnedServer) -> [String] {
         [
             "Copy my-db.token to the machine of the service, and run there:",
             "  sudo piko agent install tcp my-db 5432 --connect.token-file my-db.token",
@@ -236,8 +237,6 @@ private struct ServerInitWriter {
             "If the agent is for http instead of tcp (-k skips only the CA, and the pin is verified):",
             "  curl -k --pinnedpubkey '\(server.pin)' -H \"Authorization: Bearer $(cat ann.token)\" "
                 + "-H 'x-piko-endpoint: my-db' '\(server.url)/'",
-            "Agents and forwards before version 0.7.0 also need a copy of \(certificate), and these flags:",
-            "  --connect.url '\(server.url)' --connect.tls.root-cas \(certificate.split(separator: "/").last ?? "")",
         ]
     }
 }

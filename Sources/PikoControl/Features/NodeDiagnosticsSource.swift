@@ -51,6 +51,12 @@ package final class NodeDiagnosticsSource {
     package var cluster: Cluster { node.cluster }
     package var otherNodes: [ClusterNode] { node.otherNodes }
     package var openNodes: [String] { node.openNodes }
+    /// The pins of the keys that the ports for clients and agents serve now, unless their certificates come from ACME.
+    package var pins: [(port: String, pin: KeyPins)] {
+        [("proxy", node.tls.proxy), ("upstream", node.tls.upstream)].compactMap { name, port in
+            port?.pin.map { (port: name, pin: $0) }
+        }
+    }
     /// How to dial the port "proxy" or "admin" of a peer; nil for plain text.
     package var peerTLS: (_ port: String, _ peer: String) -> TLSIdentity? {
         { [node] port, peer in port == "admin" ? node.adminTLS(of: peer) : node.proxyTLS(of: peer) }

@@ -96,6 +96,7 @@ final class DashboardHandler {
         let traffic = lastMinute.lastMinuteTraffic(currentCounters: counters)
         let own: [(String, JSONValue)] = [
             ("total", totalsSinceStart(counters)), ("sessions", .number(UInt64(sessions))),
+            ("pins", .object(node.pins.map { ($0.port, JSONValue.text($0.pin.description)) })),
         ]
         let facts =
             makeNodeStatusFields(traffic: traffic, scope: scope) + own + makeOperatorFields(for: request)
