@@ -9,7 +9,6 @@
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzz(_ data: UnsafePointer<UInt8>?, _ size: Int) -> CInt {
     let text = String(decoding: UnsafeBufferPointer(start: data, count: size), as: UTF8.self)
-    _ = TimestampParser.parseRFC3339(text)
     _ = TimestampParser.parseRetryAfter(text, now: WallTime(unixSeconds: 1_800_000_000))
     let orderState = SharedOrderState(text)
     if SharedOrderState(orderState.text) != orderState { fatalError("notes") }

@@ -188,6 +188,7 @@ extension AcmeResponse {
                 // If the body cannot be decoded, use an empty object. AcmeOrderStateMachine then reports the fields
                 // that are missing.
                 object = (try? JSONDecoder().decode(AcmeResponseBody.self, from: body)) ?? AcmeResponseBody()
+                renewalWindow = object.suggestedWindow?.times
             } else {
                 text = reply.text
             }
@@ -197,5 +198,14 @@ extension AcmeResponse {
             retryAfter = reply.fields["retry-after"] ?? ""
             date = reply.fields["date"] ?? ""
         }
+    }
+}
+
+extension AcmeResponseBody.RenewalWindow {
+    var times: Range<WallTime>? {
+        guard let start = ISO8601.parse(start)?.rounded(.down), let end = ISO8601.parse(end)?.rounded(.down),
+            start > .epoch, start < end
+        else { return nil }
+        return start..<end
     }
 }

@@ -37,7 +37,7 @@ extension EndpointDirectory {
             || part.endpoints.contains { announcesAgent(at: $0, on: isSelected) { $0.name == agent.name } }
     }
 
-    /// A node that announces tunnels without their agents, as older nodes do, may have any agent.
+    /// A node that announces tunnels without their agents, as Go Piko does, may have any agent.
     func announcesAgent(
         at endpoint: String, on isSelected: (_ node: String) -> Bool, where isWanted: (AgentFingerprint) -> Bool
     ) -> Bool {
@@ -52,7 +52,7 @@ extension EndpointDirectory {
         return false
     }
 
-    /// Whether the endpoint has lost an agent twice since then, on any nodes. Older nodes do not tell.
+    /// Whether the endpoint has lost an agent twice since then, on any nodes. Go Piko does not report it.
     package func hasLostAgentsRepeatedly(_ endpoint: String, since start: WallTime) -> Bool {
         entries[endpoint]?.agentLosses.previous ?? .epoch > start
     }

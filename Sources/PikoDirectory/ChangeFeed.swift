@@ -182,7 +182,7 @@ package struct ChangeFeed: Sendable {
             "`updateKnownAgents` dates each missing agent")
         var disconnected: [FleetAgent] = []
         func namesAgents(_ node: String) -> Bool {
-            node == directory.local.node || directory.peers.isActive(node) && directory.peers.isCurrent(node)
+            node == directory.local.node || directory.peers.isActive(node) && directory.peers.hasReported(node)
         }
 
         for key in missing {

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: MIT
-// What a node gossips about its directory, as JSON. Older versions read and write some of the fields. Times are by the
-// sender's clock. Plain values.
+// What a node gossips about its directory, as JSON. Times are by the sender's clock. Plain values.
 
 import PikoCore
 
@@ -12,10 +11,9 @@ package struct OfflineAgent: Codable, Equatable, Sendable {
     /// The number of further endpoints that did not fit into the report.
     package var more = 0
     package var since: WallTime
-    /// Whether the agent was revoked. It is also set if the agent has removed its listener, so that older nodes report
-    /// no problem for it.
+    /// Whether the agent was revoked. It is also set if the agent has removed its listener, which is no problem.
     package var isRevoked = false
-    /// The raw value of an `AgentDeparture.Cause`; nil from older versions.
+    /// The raw value of an `AgentDeparture.Cause`.
     var reason: String?
 
     package var cause: AgentDeparture.Cause {
@@ -27,13 +25,10 @@ package struct OfflineAgent: Codable, Equatable, Sendable {
 package struct UnattributedOfflineEndpoint: Codable, Equatable, Sendable {
     package var endpoint: String
     package var since: WallTime
-    /// nil from older versions.
-    var earliest: WallTime?
 
-    init(_ endpoint: String, since: WallTime, earliest: WallTime? = nil) {
+    init(_ endpoint: String, since: WallTime) {
         self.endpoint = endpoint
         self.since = since
-        self.earliest = earliest
     }
 }
 
@@ -44,7 +39,7 @@ package struct DirectoryReport: Codable, Equatable, Sendable {
         let since: WallTime
     }
 
-    /// The list of problems reads `offline` and `lost`. Only older peers get them.
+    /// The list of problems reads `offline` and `lost`. They are not gossiped.
     package var offline: [OfflineAgent]?
     package var lost: [UnattributedOfflineEndpoint]?
     /// The unreachable nodes that an operator has dismissed.
@@ -58,12 +53,19 @@ package struct DirectoryReport: Codable, Equatable, Sendable {
     /// `MassOutage`.
     var agents: [String]?
     var agentCount: UInt32?
-    /// 2 if the node gossips departures and `AgentFingerprint`s as keys, and selects pages of agents; nil before that.
+    /// Always 2. Without it, a node of 0.8.0 does not read the departures in this node's gossip keys.
     var format: Int?
 
     package init() {}
 
-    var isOfOlderVersion: Bool { impaired == nil }
+    /// What peers get. Departures travel as gossip keys instead.
+    package var withoutOutages: DirectoryReport {
+        var report = self
+        report.offline = nil
+        report.lost = nil
+        report.omitsAgents = nil
+        return report
+    }
 
     /// Whether both report the same missing and dismissed nodes.
     package func hasSameMembership(as other: DirectoryReport) -> Bool {
@@ -100,7 +102,7 @@ extension EndpointDirectory {
         var report = DirectoryReport()
         report.offline = rows.filter { !$0.isRevoked } + rows.filter(\.isRevoked)
         report.lost = newestFirst.filter { $0.value.cause == .unknown }.map {
-            UnattributedOfflineEndpoint($0.key, since: $0.value.time, earliest: $0.value.earliest)
+            UnattributedOfflineEndpoint($0.key, since: $0.value.time)
         }
         report.impaired = impaired.smallest(100, by: <).compactMap { endpoint in
             status(of: endpoint).map { .init(endpoint: endpoint, state: $0.state.rawValue, since: $0.since ?? now) }

@@ -76,12 +76,7 @@ struct EndpointAnnouncementState: Sendable {
                 }
             }
 
-            if hasReport { continue }
-            if announcement.tier == .unhealthy, peers.runsOlderVersion(announcement.node) {
-                faults.append("a node of an older version does not report why")
-            } else {
-                hasHealthy = true
-            }
+            if !hasReport { hasHealthy = true }
         }
 
         guard hasTunnel else { return nil }

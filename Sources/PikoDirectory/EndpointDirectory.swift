@@ -121,10 +121,7 @@ package struct EndpointDirectory: Sendable {
             for endpoint in endpoints(on: changed) { refreshStatus(of: endpoint, now: now) }
         case .nodeRemoved(let node): remove(node: node, now: now)
         case .nodeDismissed(let node): peers.dismissUnreachableNode(node, now: now)
-        case .peerReport(let node, let report, let lead):
-            let changed: Set<String> = peers.runsOlderVersion(node) == report.isOfOlderVersion ? [] : [node]
-            peers.receive(report, from: node, lead: lead)
-            for endpoint in endpoints(on: changed) { refreshStatus(of: endpoint, now: now) }
+        case .peerReport(let node, let report, let lead): peers.receive(report, from: node, lead: lead)
         case .minority(let isInMinority): peers.isInMinority = isInMinority
         case .failing(let all):
             let affected = Set(failing.keys).union(all.keys)
@@ -357,7 +354,6 @@ package struct EndpointDirectory: Sendable {
     private mutating func handleTick(now: WallTime) {
         local.expireDisconnectedAgents(now: now)
         peers.refreshUnreachableNodes(now: now)
-        adoptDeparturesOfOlderPeers(now: now)
 
         for endpoint in exchange(&unreviewed, with: []).union(expiries.dueKeys(at: now)) {
             for (node, departure) in published.records(of: endpoint) where !isServed(endpoint) {

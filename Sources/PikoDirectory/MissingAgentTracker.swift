@@ -22,7 +22,7 @@ package struct MissingAgentTracker: Sendable {
     /// The maximum number of searches. Beyond it, a forward waits until its own timeout.
     static let limit = FixedLimit.agentSearches.value
     /// How long an agent counts as present after its tunnel was lost without a close. This node publishes `has`
-    /// meanwhile, because an older node would otherwise end its search after 20 s.
+    /// meanwhile, so that no peer concludes that the agent has exited.
     private static let timeToReturn: TimeAmount = .minutes(2)
     /// How long a dial counts as a sign of life. It must last until the next `pollGossipUpdates`.
     private static let sightingLifetime: TimeAmount = .seconds(2)
@@ -180,7 +180,7 @@ package struct MissingAgentTracker: Sendable {
         if !sharers.isEmpty { sharers = sharers.filter { $0.value.contains { ends[$0] != nil } } }
 
         for (name, search) in searches {
-            // A proven exit is also published as `ended`, because older nodes do not understand `exited`.
+            // A proven exit is also published as `ended`, for a node that has started since `exited` was withdrawn.
             let hasExited = exitTracker.hasExited(name) || replacements.isReplaced(name)
             let isHere = !hasExited && (sightings[name] != nil || isHere(name))
             let isMissed = search.missedAt.map { now - $0 < Self.idleTimeout } ?? false

@@ -46,9 +46,8 @@ package struct PeerMembershipTracker: Sendable {
     var isInMinority = false
 
     func isActive(_ node: String) -> Bool { !inactive.contains(node) }
-    package func runsOlderVersion(_ node: String) -> Bool { reports[node]?.report.isOfOlderVersion ?? false }
-    /// Whether the peer is known to be newer than release 0.3.0.
-    package func isCurrent(_ node: String) -> Bool { reports[node]?.report.format != nil }
+    /// False for a node of Go Piko, and until a peer's first report has arrived.
+    package func hasReported(_ node: String) -> Bool { reports[node] != nil }
 
     /// The offset of a peer's clock, or nil if it is small, and its error. The measurement includes the report's age.
     func clock(of node: String) -> (skew: ClockOffset?, tolerance: TimeAmount) {

@@ -140,9 +140,9 @@ public final class TunnelSession {
         if let raw { cuv_yamux_go_away(raw, reason.code) }
     }
 
-    /// Sends a notice that does not end the tunnel, or what a peer that does not support it gets instead.
+    /// Sends a notice that does not end the tunnel, if the peer supports it.
     public func send(_ notice: TunnelNotice, to peer: PeerSupport) {
-        if let raw, let notice = notice.adapted(to: peer) { cuv_yamux_note(raw, notice.code) }
+        if let raw, notice.isSupported(by: peer) { cuv_yamux_note(raw, notice.code) }
     }
 
     /// Closes the session cleanly; open streams are aborted.

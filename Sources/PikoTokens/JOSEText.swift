@@ -33,7 +33,7 @@ package struct JOSEText {
             private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
             private enum Label: String, CodingKey {
                 case key, device, generation, nonce
-                // Older nodes must not take these for a device's token or key: they would renew it without its tenant.
+                // The key and the token of a tenant's device. Issued tokens have these names.
                 case tenantKey = "tenant_key"
                 case tenantDevice = "tenant_device"
             }

@@ -40,7 +40,7 @@ public struct TokenContent: Sendable {
             claims += [("piko_url", .text(server.url.description)), ("piko_pin", .text(server.pin.description))]
         }
         var own: [(String, JSONValue)] = []
-        // Older nodes ignore a tenant and a scope. With an empty list, the token opens nothing there.
+        // Go Piko ignores a tenant and a scope. With an empty list, the token opens nothing there.
         let endpoints = self.endpoints ?? (tenant == nil && scope == nil ? nil : [])
         if let endpoints { own.append(("endpoints", .list(endpoints.map(JSONValue.text)))) }
         if let tenant { own.append(("tenant", .text(tenant))) }
@@ -67,14 +67,5 @@ public enum TokenMaker {
         let text = parts.map { Base64URL.encode(Array($0.text.utf8)) }.joined(separator: ".")
         let signature = Digest.sha256.authenticate(Array(text.utf8), secret: SecretText.keyBytes(secret))
         return "\(text).\(Base64URL.encode(signature))"
-    }
-
-    /// Whether a token that is already verified was signed with a raw secret as earlier versions read it.
-    package static func hasFormerKey(_ token: [UInt8], of secret: String) -> Bool {
-        guard let key = SecretText.legacyLossyKeyBytes(secret), let dot = token.lastIndex(of: UInt8(ascii: ".")) else {
-            return false
-        }
-        let signature = Digest.sha256.authenticate(Array(token[..<dot]), secret: key)
-        return token[(dot + 1)...].elementsEqual(Base64URL.encode(signature).utf8)
     }
 }

@@ -41,11 +41,9 @@ int main(void) {
     path_mtu_confirm(&path, 9000);
     CHECK_EQUAL(path.limit, PATH_MTU_MAX);
 
-    // An older version answers no size probe, and gets datagrams of all sizes.
-    path_mtu old = {0};
-    run(&old, 0, 1000);
-    CHECK_EQUAL(old.limit, PATH_MTU_MAX);
-    CHECK(run(&old, 0, 60000) < 30000);
-    CHECK_EQUAL(old.limit, PATH_MTU_MAX);
+    // Without any answer, no large size is assumed.
+    path_mtu silent = {0};
+    run(&silent, 0, 60000);
+    CHECK_EQUAL(silent.limit, PATH_MTU_MIN);
     return 0;
 }

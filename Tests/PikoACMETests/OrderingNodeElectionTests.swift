@@ -146,27 +146,25 @@ struct OrderElectionTests {
 
     @Test("an authority's times and its advice when to renew are understood")
     func advice() {
-        #expect(TimestampParser.parseRFC3339("2000-02-29T12:00:00Z") == 951_825_600)
-        #expect(
-            TimestampParser.parseRFC3339("2026-12-21T11:00:00.123+01:00")
-                == TimestampParser.parseRFC3339("2026-12-21T10:00:00Z"))
+        func window(_ start: String, to end: String = "2026-12-21T13:00:00Z") -> Range<WallTime>? {
+            AcmeResponseBody.RenewalWindow(start: start, end: end).times
+        }
+        #expect(window("2000-02-29T12:00:00Z")?.lowerBound == 951_825_600)
+        #expect(window("2000-02-29T13:00:00.123456789+01:00")?.lowerBound == 951_825_600)
         #expect(TimestampParser.parseRetryAfter("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == .seconds(7))
         #expect(TimestampParser.parseRetryAfter("21600", now: 0) == .hours(6))
-        for text in ["", "2026-12-21", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"] {
-            #expect(
-                TimestampParser.parseRFC3339(text) == nil && TimestampParser.parseRetryAfter(text, now: 0) == nil,
-                "\(text)")
+        for text in ["", "1969-01-01T00:00:00Z", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"] {
+            #expect(window(text) == nil && TimestampParser.parseRetryAfter(text, now: 0) == nil, "\(text)")
         }
         var answer = AcmeResponse(status: 200)
-        answer.object.suggestedWindow = AcmeResponseBody.RenewalWindow(
-            start: "2026-12-21T11:00:00Z", end: "2026-12-21T13:00:00Z")
+        answer.renewalWindow = window("2026-12-21T11:00:00Z")
         answer.retryAfter = "1"
-        let noon = TimestampParser.parseRFC3339("2026-12-21T12:00:00Z") ?? 0
+        let noon = window("2026-12-21T12:00:00Z")?.lowerBound ?? 0
         let advice = ARIRenewalSchedule(answer, old: 0, share: 0.5, now: noon)
         #expect(advice?.renewal == noon && advice?.next == noon + .minutes(1))
         #expect(
             ARIRenewalSchedule(answer, old: noon + .seconds(5), share: 0.5, now: noon)?.renewal == noon + .seconds(5))
-        answer.object.suggestedWindow?.end = "2026-12-21T11:00:00Z"
+        answer.renewalWindow = window("2026-12-21T11:00:00Z", to: "2026-12-21T11:00:00Z")
         #expect(ARIRenewalSchedule(answer, old: 0, share: 0.5, now: noon) == nil)
     }
 }

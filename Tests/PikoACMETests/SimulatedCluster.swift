@@ -249,13 +249,9 @@ struct SimulatedCluster {
         guard authority != .away else { return nil }
         var answer = AcmeResponse(status: 200)
         let (start, end) = (validity.renewal, validity.renewal + .hours(1))
-        answer.object.suggestedWindow = AcmeResponseBody.RenewalWindow(start: Self.text(start), end: Self.text(end))
+        answer.renewalWindow = start..<end
         answer.retryAfter = "86400"
         return answer
-    }
-
-    private static func text(_ date: WallTime) -> String {
-        Date(timeIntervalSince1970: date.unixSeconds).formatted(.iso8601)
     }
 
     private mutating func finishOrders(_ id: Int) {

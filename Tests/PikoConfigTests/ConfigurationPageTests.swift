@@ -33,7 +33,7 @@ struct ConfigurationPageTests {
             `250ms`. Flags take comma-separated lists.
 
             Keys marked with ↻ take effect at a [reload](configuration-files.md#reload-without-a-restart). Keys without
-            a mark need a restart.
+            a mark need a restart. Keys marked "File only" have no flag.
             """,
             section("Server", "These keys configure `piko server`", rows(ServerConfiguration.keys, .init())),
             section(auth.title, "Each `auth` section takes these keys", auth.rows),
@@ -142,6 +142,7 @@ struct ConfigurationPageTests {
                 row.standard = String(match.1)
                 row.help.removeSubrange(match.range)
             }
+            if !key.hasFlag { row.help += " File only." }
             return row
         }
     }

@@ -82,32 +82,27 @@ struct DeviceDecisionTests {
     }
 
     private func renewal(
-        _ madeAt: UInt64, newest: UInt64, at now: UInt64, same: Bool = true, cannotWrite: Bool? = nil,
-        used: Bool = false
+        _ madeAt: UInt64, newest: UInt64, same: Bool = true, cannotWrite: Bool = false, used: Bool = false
     ) -> DeviceTokenCloneCheck {
         var renewal = DeviceTokenCloneCheck()
-        (renewal.madeAt, renewal.newest, renewal.now) = (
-            WallTime.epoch + .days(madeAt), WallTime.epoch + .days(newest), WallTime.epoch + .days(now)
-        )
+        (renewal.madeAt, renewal.newest) = (WallTime.epoch + .days(madeAt), WallTime.epoch + .days(newest))
         (renewal.isSameMachine, renewal.cannotWrite, renewal.isStillUsed) = (same, cannotWrite, used)
         return renewal
     }
 
     @Test("renewal: a token stays in use only if its device cannot write")
     func renewals() {
-        #expect(!renewal(0, newest: 0, at: 70).staysInUse, "it was switched off for 70 days")
-        #expect(renewal(0, newest: 60, at: 90).staysInUse, "an older agent comes back with it")
-        #expect(renewal(0, newest: 0, at: 30, cannotWrite: true).staysInUse)
-        #expect(!renewal(0, newest: 60, at: 90, cannotWrite: false).staysInUse)
+        #expect(renewal(0, newest: 0, cannotWrite: true).staysInUse)
+        #expect(!renewal(0, newest: 60, cannotWrite: false).staysInUse)
     }
 
     @Test("renewal: an old token of another machine is a copy, and never stays in use")
     func copies() {
-        let copy = renewal(0, newest: 60, at: 90, same: false, cannotWrite: true)
+        let copy = renewal(0, newest: 60, same: false, cannotWrite: true)
         #expect(copy.isDuplicate && !copy.staysInUse)
         #expect(
-            !renewal(0, newest: 60, at: 90, same: false, cannotWrite: true, used: true).isDuplicate, "it has restarted")
-        #expect(!renewal(60, newest: 60, at: 90, same: false).isDuplicate)
-        #expect(!renewal(59, newest: 60, at: 90, same: false).isDuplicate, "another service of the machine was faster")
+            !renewal(0, newest: 60, same: false, cannotWrite: true, used: true).isDuplicate, "it has restarted")
+        #expect(!renewal(60, newest: 60, same: false).isDuplicate)
+        #expect(!renewal(59, newest: 60, same: false).isDuplicate, "another service of the machine was faster")
     }
 }

@@ -41,7 +41,6 @@ private final class FakeHost: AdmissionContext {
 }
 
 private final class FakeProbe: AgentConflictProbing {
-    var isTolerated = false
     /// The other agent has not answered yet.
     var isPending = true
 
@@ -84,7 +83,7 @@ private final class FakeProbe: AgentConflictProbing {
         #expect(lines.count == 1 && lines[0].contains(Self.other))
     }
 
-    @Test("a duplicate waits for the other machine, and is then refused unless its agent cannot ask for a new name")
+    @Test("a duplicate waits for the other machine, and is then refused unless its agent sends no machine id")
     func duplicates() throws {
         let head = RequestHead(limits: HeadLimits())
         #expect(withBytes("GET / HTTP/1.1\r\nhost: h\r\n\r\n") { head.parse($0) } == nil)
@@ -101,12 +100,10 @@ private final class FakeProbe: AgentConflictProbing {
                 case .wait: "wait"
                 }
             }
-            #expect(admission() == "wait" && node.lines.isEmpty)
+            #expect(admission() == (machineID == nil ? "accept" : "wait") && node.lines.isEmpty)
             probe.isPending = false
             #expect(admission() == expected)
-            #expect(node.lines.contains { $0.contains("two machines have the token of one device") })
-            probe.isPending = true
-            #expect(admission() == (machineID == nil ? "accept" : "wait"), "an accepted agent waits only once")
+            #expect(node.lines.contains { $0.contains("two machines have the token") } == (machineID != nil))
         }
     }
 

@@ -272,7 +272,7 @@ import Testing
         #expect(
             same.allPeersSign(withFingerprint: "new") && !same.isComplete
                 && agreement(layout: "two", age: 3_600).isComplete)
-        #expect(!other.allPeersSign(withFingerprint: "new") && !other.isComplete && !other.hasOlderPeer)
+        #expect(!other.allPeersSign(withFingerprint: "new") && !other.isComplete)
         #expect(!agreement(layout: "two", age: 3_600, isPeerNew: true).isComplete)
     }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// One node's directory: its memory, its limits, missing peers, and peers of older versions.
+// One node's directory: its memory, its limits, and missing peers.
 
 import Testing
 
@@ -117,17 +117,5 @@ import Testing
         setPeer("b", .active, now: 200)
         setPeer("b", .unreachable, now: 201)
         #expect(directory.peers.isPartitioned(at: 201))
-    }
-
-    @Test mutating func anOlderPeerReportsAnUnhealthyServiceAndAnOfflineAgentByItsOwnClock() {
-        var report = DirectoryReport()
-        report.offline = [OfflineAgent(agent: .init(name: "ann"), process: "1", endpoints: ["db"], since: 690)]
-        setTunnels(1, now: 100)
-        directory.handle(.mark(node: "b", endpoint: "web", .unhealthy, isSet: true), now: 100)
-        directory.handle(.peerReport(node: "b", report, lead: ClockOffset(seconds: 600)), now: 100)
-        directory.handle(.tick, now: 100)
-
-        #expect(directory.statuses.mapValues(\.state) == ["web": .serviceDown, "db": .offline])
-        #expect(directory.status(of: "db")?.since == 90)
     }
 }

@@ -79,7 +79,7 @@ private struct History {
                 published[sender][endpoint] = text
                 announce(Self.endpoints.firstIndex(of: endpoint) ?? 0, from: sender, to: receivers)
             }
-            let report = nodes[sender].reportForPeers(nodes[sender].makeGossipReport(now: now))
+            let report = nodes[sender].makeGossipReport(now: now).withoutOutages
             for receiver in receivers where receiver != sender {
                 nodes[receiver].handle(.peerReport(node: Self.ids[sender], report, lead: .zero), now: now)
             }

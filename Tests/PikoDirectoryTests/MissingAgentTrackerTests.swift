@@ -137,11 +137,11 @@ private struct Nodes {
         #expect(last.notes.map(\.isSet) == [false] && last.questions.isEmpty)
     }
 
-    @Test("search: after a proof, an older node that misses the agent gets `ended` instead of `has`")
-    func olderNodes() {
+    @Test("search: after a proof, a new node that misses the agent gets `ended` instead of `has`")
+    func laterNodes() {
         var search = MissingAgentTracker(localID: "a")
         search.recordSignOfLife(name, hadTunnel: true, now: 0)
-        search.receive(.misses(name), isSet: true, from: "old", now: 0)
+        search.receive(.misses(name), isSet: true, from: "new", now: 0)
         #expect(search.pollGossipUpdates(now: 100) { _ in false }.map(\.note) == [.has(name)])
         search.receive(.has(name), isSet: true, from: "a", now: 100)
         search.receive(.exited(lost), isSet: true, from: "b", now: 200)

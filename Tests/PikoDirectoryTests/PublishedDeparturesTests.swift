@@ -63,17 +63,11 @@ import Testing
         #expect(cluster.sentKeys == 720)
     }
 
-    @Test mutating func reportsHaveOutagesOnlyWhileAnOlderNodeIsActive() throws {
+    @Test mutating func gossipedReportsHaveNoOutages() throws {
         connectAndStop("db")
-        var directory = try #require(cluster.nodes["n4"])
-        var report = directory.makeGossipReport(now: cluster.now)
-        #expect(directory.reportForPeers(report).offline == nil)
-
-        report.format = nil
-        directory.handle(.peerReport(node: "n1", report, lead: .zero), now: cluster.now)
-        #expect(directory.reportForPeers(report).offline?.map(\.endpoints) == [["db"]])
-        directory.handle(.members([.init(id: "n1", status: .left, address: "n1")]), now: cluster.now)
-        #expect(directory.reportForPeers(report).offline == nil)
+        let report = try #require(cluster.nodes["n4"]).makeGossipReport(now: cluster.now)
+        #expect(report.offline?.map(\.endpoints) == [["db"]])
+        #expect(report.withoutOutages.offline == nil)
     }
 
     @Test(arguments: [(3, [0, 1, 2, 3, 4, 14]), (10, [0, 1, 7, 17]), (100, [0, 1, 9, 19])])

@@ -40,7 +40,6 @@ typedef struct lane {
     uint64_t written_ms;      // when we last sent anything
     enum { RECEIVED, SENT, RECEIPT_DUE } state;   // what has happened since the lane last delivered bytes
     uint64_t state_ms;        // when that state began
-    bool has_receipts;        // older peers send none
 } lane;
 
 // An upper bound for the bytes of one client that are still in its lane's queue. They are counted in an older and a
@@ -139,7 +138,7 @@ static bool check_receipts(lane *transport) {
     uint64_t now = cuv_loop_now_ms(transport->channel->loop);
     transport->written_ms = now;
     uint64_t elapsed = now - transport->state_ms;
-    if (transport->state == RECEIPT_DUE) return !transport->has_receipts || elapsed < LOST_MS - DUE_MS;
+    if (transport->state == RECEIPT_DUE) return elapsed < LOST_MS - DUE_MS;
     if (transport->state == SENT && elapsed < DUE_MS) return true;
 
     transport->state = transport->state == RECEIVED ? SENT : RECEIPT_DUE;
@@ -441,11 +440,11 @@ static void handle_record(lane *transport, const uint8_t *record) {
 
     if (number & MESSAGE) {
         if (transport == &channel->tunnel) handle_control_message(channel, client, number & ~MESSAGE, word, packet);
-        else if (word == RECEIPT) transport->has_receipts = true;
         return;
     }
 
-    if (transport->has_receipts && channel->read_ms - transport->written_ms >= RECEIPT_MS) send_receipt(transport);
+    bool is_lane = transport != &channel->tunnel;
+    if (is_lane && channel->read_ms - transport->written_ms >= RECEIPT_MS) send_receipt(transport);
     if (!client) {
         cuv_udp_drop(CUV_DROP_INVALID, 1);
     } else if (passes_duplicate_filter(client, word)) {
@@ -497,7 +496,6 @@ static void attach_stream(cuv_channel *channel, lane *transport, cuv_stream *str
     transport->channel = channel;
     transport->stream = stream;
     transport->state = RECEIVED;
-    transport->has_receipts = false;
     cuv_stream_take_over(stream, &owner, &writer, &reader, transport);
     cuv_stream_set_kept_limit(stream, HEAD + UINT16_MAX);
     cuv_stream_read_start(stream);

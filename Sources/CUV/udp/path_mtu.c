@@ -2,31 +2,28 @@
 // Implements path_mtu.h.
 #include "path_mtu.h"
 
+#include <stdbool.h>
+
 enum {
     PROBE_MS = 1000,
     RETRY_MS = 200,
     LOST_MS = 800,           // without a confirmation for so long, the limit falls
-    OLD_PEER_MS = 10000,     // between probes to a peer that has never answered one
 };
 
 size_t path_mtu_start_probe_if_due(path_mtu *path, uint64_t now_ms) {
     if (path->unconfirmed_ms != 0 && now_ms - path->unconfirmed_ms >= LOST_MS) {
-        // The path delivers small datagrams. So if the peer has never answered a probe, it is an older version that
-        // ignores probes, and the maximum size is assumed.
-        path->limit = path->has_answered ? path->smaller : PATH_MTU_MAX;
+        path->limit = path->smaller;
         path->unconfirmed_ms = 0;
     }
 
     bool is_retry = path->unconfirmed_ms != 0;
-    bool is_old_peer = !path->has_answered && path->limit == PATH_MTU_MAX;
     uint64_t pause = is_retry ? RETRY_MS : PROBE_MS;
-    if (is_old_peer) pause = OLD_PEER_MS;
     if (path->probed_ms != 0 && now_ms - path->probed_ms < pause) return 0;
     path->probed_ms = now_ms;
     if (is_retry) return PATH_MTU_MIN;
     path->unconfirmed_ms = now_ms;
     path->smaller = PATH_MTU_MIN;
-    return path->has_answered ? path->limit : PATH_MTU_MIN;
+    return path->limit != 0 ? path->limit : PATH_MTU_MIN;
 }
 
 size_t path_mtu_next_probe_size(size_t size) {
@@ -39,7 +36,6 @@ size_t path_mtu_next_probe_size(size_t size) {
 
 void path_mtu_confirm(path_mtu *path, uint16_t size) {
     if (size < PATH_MTU_MIN || size > PATH_MTU_MAX) return;
-    path->has_answered = true;
     if (size >= path->limit) {
         path->limit = size;
         path->unconfirmed_ms = 0;

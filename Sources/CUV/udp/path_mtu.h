@@ -6,7 +6,6 @@
 #ifndef PATH_MTU_H
 #define PATH_MTU_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -21,7 +20,6 @@ typedef struct path_mtu {
     uint64_t unconfirmed_ms;   // since when `limit` waits for a confirmation, or 0
     uint16_t limit;            ///< the largest size that arrives
     uint16_t smaller;          // the largest size below it that was confirmed since unconfirmed_ms
-    bool has_answered;         // older versions ignore size probes
 } path_mtu;
 
 /// Call it for each packet above PATH_MTU_MIN. Returns the size of the first probe to send now, or 0.

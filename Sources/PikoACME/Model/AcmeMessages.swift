@@ -64,6 +64,8 @@ struct AcmeResponse: Equatable, Sendable {
     /// The values of the headers `Retry-After` and `Date`.
     var retryAfter = ""
     var date = ""
+    /// The times of `suggestedWindow`, in whole seconds; nil if it is missing or invalid.
+    var renewalWindow: Range<WallTime>?
 
     /// The CA's current time, parsed from the `Date` header.
     var time: WallTime? { TimestampParser.parseHTTPDate(date) }

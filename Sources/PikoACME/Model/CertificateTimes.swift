@@ -83,11 +83,9 @@ struct ARIRenewalSchedule: Equatable, Sendable {
     ///   - old: the renewal time that was picked before. It is kept if it is inside the window.
     ///   - share: a random number from 0 to 1. It spreads the renewals of many servers.
     init?(_ response: AcmeResponse, old: WallTime, share: Double, now: WallTime) {
-        guard response.status == 200, let window = response.object.suggestedWindow,
-            let start = TimestampParser.parseRFC3339(window.start), let end = TimestampParser.parseRFC3339(window.end),
-            start < end
-        else { return nil }
+        guard response.status == 200, let window = response.renewalWindow else { return nil }
 
+        let (start, end) = (window.lowerBound, window.upperBound)
         let offset = UInt64((end - start).seconds * min(max(share, 0), 1))
         renewal = (start...end).contains(old) ? old : start + .seconds(offset)
         let pause = TimestampParser.parseRetryAfter(response.retryAfter, now: now) ?? Self.usualPause

@@ -494,13 +494,10 @@ final class AgentListener: UpstreamTunnelsHandler {
     }
 
     private func hint(_ failure: DialFailure) -> String? {
-        if let refusal = failure.refusal, !EndpointName.routePath(of: configuration.endpointID).isEmpty {
-            if refusal.reason == .proxy(.notFound), refusal.receivedPath == nil {
-                return "upgrade the server: it does not support path routes"
-            }
-            if refusal.reason == .foreign(.goNotFound) {
-                return "\(refusal.text); Piko 0.9 does not support path routes"
-            }
+        if let refusal = failure.refusal, refusal.reason == .foreign(.goNotFound),
+            !EndpointName.routePath(of: configuration.endpointID).isEmpty
+        {
+            return "\(refusal.text); Go Piko does not support path routes"
         }
         let connect = owner.configuration.connect
         return failure.hint(

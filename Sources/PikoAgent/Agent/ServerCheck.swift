@@ -66,7 +66,7 @@ public final class ServerCheck: Sendable {
 
     private func finish(_ result: Result<Connection, DialFailure>) {
         switch result {
-        // A node before 0.3.0 knows no resumption.
+        // Go Piko knows no resumption.
         case .success(let tunnel): tunnel.abort()
         case .failure(let error): failure.withLock { $0 = error }
         }

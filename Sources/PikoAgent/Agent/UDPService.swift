@@ -26,8 +26,6 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     private var channels: [ObjectIdentifier: (channel: PacketChannel, lanes: UDPChannelLanes)] = [:]
     /// The channels whose clients begin with a StreamAuditHeader.
     private var channelsWithHeaders: Set<ObjectIdentifier> = []
-    /// The clients of older nodes, which open one stream for each client instead of a channel.
-    private let relays = OpenConnections()
     /// The clients that wait for the address of the service.
     private var waiting: [ObjectIdentifier: WaitingClient] = [:]
     private var resolver: Resolver?
@@ -75,7 +73,6 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
         resolver = nil
         stopResolving()
         abortWaitingClients()
-        relays.abortAll()
         for (channel, _) in channels.values { channel.abort() }
     }
 
@@ -101,7 +98,9 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
     }
 
     func channel(_ channel: PacketChannel, didAccept client: Connection) {
-        guard channelsWithHeaders.contains(ObjectIdentifier(channel)) else { return serve(client, header: nil) }
+        guard channelsWithHeaders.contains(ObjectIdentifier(channel)) else {
+            return serve(client, header: StreamAuditHeader(), firstPacket: [])
+        }
         client.handler = self
         client.startReading()
     }
@@ -169,9 +168,8 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
 
     // MARK: Clients
 
-    func serve(_ client: Connection, header: StreamAuditHeader?) {
-        serve(client, header: header ?? StreamAuditHeader(), firstPacket: [])
-    }
+    /// Refuses the stream: clients arrive in a channel.
+    func serve(_ stream: Connection, header: StreamAuditHeader?) {}
 
     private func serve(_ client: Connection, header: StreamAuditHeader, firstPacket first: [UInt8]) {
         client.holdAcceptance()
@@ -246,12 +244,10 @@ final class UDPService: AgentService, PacketChannelHandler, ConnectionHandler {
             }
 
             if PacketChannel.join(client, to: service) { return }
-            client.accept()
-            let relay = Relay.join(client, service) { [self] in
-                relays.remove(client)
-                logSessionEnd($0, of: session)
-            }
-            relays.add(client) { [weak relay] in relay?.abort() }
+
+            service.abort()
+            client.abort()
+            sessions.endSession(session, error: EngineError.closed.description)
         } catch {
             client.abort()
             sessions.endSession(session, error: error.description)

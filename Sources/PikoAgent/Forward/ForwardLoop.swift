@@ -369,11 +369,7 @@ final class ForwardLoop: EndingLoop {
     private func report(
         _ failure: DialFailure, of endpoint: String, _ level: LogLevel, session: SessionLabel = SessionLabel()
     ) {
-        var hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
-        if session.target != nil, failure.refusal?.reason == .proxy(.notFound) {
-            hint = "upgrade the server: it does not support network listeners"
-        }
-
+        let hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
         shared.status.record(failure, of: isOfEndpoint(failure) ? endpoint : nil, hint: hint)
         let event: LogEvent = isOfEndpoint(failure) ? .endpointNotReached : .serverNotReached
         log.writeRateLimited(level, event, endpoint: endpoint) {

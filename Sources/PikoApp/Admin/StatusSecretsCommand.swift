@@ -14,8 +14,8 @@ struct StatusSecretsCommand: KeyedCommand {
         let help = CommandHelp(
             usage: "server status secrets [flags]",
             about: """
-                Lists the agents, tenants, clients and operators whose last token was signed with a line of
-                secret_file other than the first. It cannot see unused tokens.
+                Lists the agents, tenants, clients and operators whose last token was signed with an old
+                secret: any line of secret_file but the first. It cannot see unused tokens.
                 """)
         let (configuration, rest) = try StatusQuery.read(arguments, help)
         if let extra = rest.first { throw CommandExit.unexpected(extra) }

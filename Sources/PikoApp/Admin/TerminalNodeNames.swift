@@ -11,7 +11,7 @@ struct TerminalNodeNames {
     /// Asks the server for the addresses, if `output` is a terminal.
     init(_ server: StatusConfiguration, for output: OpenFile = .standardOutput) {
         guard output.isTerminal else { return }
-        // Older nodes send no addresses, and then the ids stay alone.
+        // Go Piko sends no addresses, and then the ids stay alone.
         let answer = try? StatusQuery.ask("/status/problems?limit=0&with=addresses", server)
         guard case .object(let fields)? = answer.flatMap({ JSONValue(parsing: Array($0.utf8)) })?["addresses"] else {
             return

@@ -132,7 +132,7 @@ final class SessionResumer {
             isIndirect = true
             for listener in listeners() { listener.replaceTunnels(on: session, isIndirect: true) }
         case .success(let socket):
-            socket.abort()  // an older node has mistaken the dial for a new shared connection
+            socket.abort()  // a proxy has removed the headers, so the node opened a new shared connection
             handle(.failed(.otherNode))
         case .failure(let failure):
             if failure.isRefusalByProxy { ProxyRefusalMonitor.record() }

@@ -197,7 +197,7 @@ public final class SharedConnections {
             didFindNone(node)
             failAll(failure, node)
         case (300...400)?, 404, 405:
-            // Older servers have no shared connections.
+            // Go Piko has no shared connections.
             let dials = waiting
             waiting = []
             for dial in dials { dial.startAlone() }

@@ -109,7 +109,7 @@ final class TunnelLanes {
             if node.via != nil { avoidAddress(of: node) }
             return session.add(lane: socket) ? .opened(isPassed: node.via != nil) : .surplus
         case .success(let socket):
-            socket.abort()  // an older node has mistaken the dial for a new shared connection
+            socket.abort()  // a proxy has removed the headers, so the node opened a new shared connection
         case .failure(let failure) where failure.status == 409: break
         case .failure(let failure) where failure.status == 503 && !session.hasRoomForLane: return .surplus
         case .failure(let failure):

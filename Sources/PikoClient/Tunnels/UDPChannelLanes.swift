@@ -84,7 +84,7 @@ public final class UDPChannelLanes {
             backoff.reset()
             timer.arm(.zero)
         case .success(let socket):
-            socket.abort()  // an older node has mistaken the dial for a new tunnel
+            socket.abort()  // a proxy has removed the headers, so the node opened a new tunnel
             scheduleRetry()
         case .failure(let failure) where failure.status == 409 && refusals < Self.maxQuickDials:
             refusals += 1

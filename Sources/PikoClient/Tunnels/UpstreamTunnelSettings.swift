@@ -113,7 +113,7 @@ public struct UpstreamTunnelSettings: Sendable {
         return request
     }
 
-    /// Builds the request that opens a lane. It names no endpoint, so that an older node does not take it for a tunnel.
+    /// Builds the request that opens a lane. It names no endpoint, so that Go Piko does not take it for a tunnel.
     /// - Parameter node: the id of the tunnel's node.
     /// - Throws: `DialFailure.token`.
     func laneRequest(secret: String, node: String?) throws(DialFailure) -> WebSocketRequest {
@@ -166,7 +166,7 @@ public struct UpstreamTunnelSettings: Sendable {
         handshake.serviceName = service.rawValue
         handshake.lostTimeout = lostTimeout
         if service.hasConnections, resumeTimeout > .zero {
-            handshake.resumption = .returnsSoon
+            handshake.offersResumption = true
             handshake.resumeTimeout = resumeTimeout
         }
         handshake.wantsCallers = wantsCallers

@@ -152,7 +152,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func announceStop(resumingFor time: TimeAmount) -> Bool {
         isStopAnnounced = true
         resumables.drain(for: time)
-        guard tunnels.allSatisfy(acceptsStop) else { return false }
+        guard doNodesAcceptStop else { return false }
         if stage == .running { tunnels.forEach(tellHealth) }
         return true
     }
@@ -160,9 +160,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     /// Reports that the endpoint is given up on purpose, so that it is not listed as offline. Call `goAway` next.
     public func announceWithdrawal() { send(.health(.withdrawn)) }
 
-    /// Whether the tunnel's node can prefer a replacement. A node that does not know `stopping` avoids an unhealthy
-    /// service, but refuses the replacement of an exclusive agent.
-    private func acceptsStop(_ tunnel: Tunnel) -> Bool { tunnel.supports(settings.isExclusive ? .outages : .health) }
+    /// Whether the nodes of all tunnels can prefer a replacement.
+    private var doNodesAcceptStop: Bool { tunnels.allSatisfy { $0.supports(.reports) } }
 
     /// Drains all tunnels: asks the servers to open no new streams. Open streams continue; each tunnel closes after its
     /// last stream.
@@ -356,7 +355,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         var agreed = settings.session
         agreed.peerServesLate = true
         agreed.resumes = node.sessionSecret != nil
-        // With a loan, a slow service could still be reading when an older node's response timeout passes.
+        // With a loan, a slow service could still be reading when Go Piko's response timeout passes.
         agreed.lendsNoWindows = !node.waitsForProgress
         if node.laneSecret != nil { agreed.maxLanes = UInt8(clamping: lanes) }
         do throws(EngineError) {
@@ -364,7 +363,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             let tunnel = Tunnel(number: lastNumber, session: session, node: TunnelNode(node), tokenHash: tokenHash)
             tunnels.append(tunnel)
             if wasUnchecked || reportedHealth != .healthy || isStopAnnounced { tellHealth(tunnel) }
-            if isServiceDown, tunnel.supports(.anyNotice) { tunnel.send(.outage(.began(secondsAgo: .max))) }
+            if isServiceDown { tunnel.send(.outage(.began(secondsAgo: .max))) }
             for report in targets.values { tunnel.send(.target(report)) }
         } catch {
             socket.abort()
@@ -384,7 +383,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
         if let tunnel = tunnels.last, let connection = shared?.indirectConnection(of: tunnel.session) {
             replaceTunnels(on: connection, isIndirect: true)
         }
-        if isStopAnnounced, !tunnels.allSatisfy(acceptsStop) { goAway() }
+        if isStopAnnounced, !doNodesAcceptStop { goAway() }
     }
 
     /// Lets the nodes queue requests while the service restarts.
@@ -401,7 +400,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     /// Passes an error on to the list of problems.
     public func report(_ error: AgentError) {
-        let receivers = tunnels.filter { $0.supports(.anyNotice) }
+        let receivers = tunnels.filter { $0.supports(.reports) }
         for tunnel in receivers.suffix(error.isSessionError ? 1 : .max) { tunnel.send(.error(error)) }
     }
 
@@ -410,9 +409,8 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private func send(_ notice: TunnelNotice) { for tunnel in tunnels { tunnel.send(notice) } }
 
     private func tellHealth(_ tunnel: Tunnel) {
-        let isStopping = isStopAnnounced && acceptsStop(tunnel)
-        if !isStopping || tunnel.supports(.reasons) { tunnel.send(.health(reportedHealth)) }
-        if isStopping { tunnel.send(.health(.stopping)) }
+        tunnel.send(.health(reportedHealth))
+        if isStopAnnounced { tunnel.send(.health(.stopping)) }
     }
 
     private func didFail(_ failure: DialFailure, _ node: AnsweringNode) {
@@ -524,7 +522,7 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     public func sessionIsServed(_ session: TunnelSession) {
         guard let tunnel = tunnel(of: session) else { return }
         take(.tunnel(tunnel.number, .goAwayWasRead))
-        if !keepsDrainedTunnels || !tunnel.supports(.anyNotice) { session.close() }
+        if !keepsDrainedTunnels || !tunnel.supports(.reports) { session.close() }
         if stage == .stopping { handler.tunnelsDidServe(self) }
     }
 

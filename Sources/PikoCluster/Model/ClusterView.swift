@@ -45,7 +45,7 @@ package struct ClusterNode: Equatable, Sendable {
     package internal(set) var memberProof = ""
     /// Whether the node checks each client with its rules. Not known of this node itself.
     package internal(set) var checksAccess = false
-    /// As in ClusterChange. Empty for older versions, and not known of this node itself.
+    /// As in ClusterChange. Empty for Go Piko, and not known of this node itself.
     package internal(set) var features: [String] = []
     /// The number of listeners of each endpoint, never 0.
     package internal(set) var endpoints: [String: Int] = [:]

@@ -27,10 +27,8 @@ struct Gossip: Sendable {
             .milliseconds(500), .seconds(2), .seconds(30)
         )
         static let seedCount = FixedLimit.gossipSeeds.value
-        /// A join carries a state of up to this many keys. A peer gets a larger one after it has answered this many
-        /// joins in a row without sending a digest.
+        /// A join carries a state of up to this many keys.
         static let pushedEntries = 100
-        static let joinsWithoutPull = 5
         static let dials = 3
         static let dialTime: TimeAmount = .seconds(11)
         /// The maximum encoded size of an entry that holds one part of a report (`GossipFragments`), in bytes.

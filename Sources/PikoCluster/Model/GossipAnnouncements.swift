@@ -28,7 +28,7 @@ struct AnnouncementBudget: Sendable {
 extension Gossip {
     /// An announcement is a digest that lists only its sender and is no request. The peer replies with the version that
     /// it has, and gets the keys as usual. An unrequested delta would save that round trip, but could leave a gap at a
-    /// peer that has restarted. Older peers reply with an empty delta, and fetch the keys in their next round.
+    /// peer that has restarted. Go Piko replies with an empty delta, and fetches the keys in its next round.
     mutating func announceRoutes() {
         // A compaction counts as a route. Peers fetch keys in order, so its keys would delay the next route.
         let routes = exchange(&newRoutes, with: 0) + (exchange(&own.hasBegunCompaction, with: false) ? 1 : 0)

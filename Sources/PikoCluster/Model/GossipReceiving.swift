@@ -265,7 +265,7 @@ extension Gossip {
             if nodes.isEmpty, claims ?? 0 > version(of: peer.id), budgets.proofs.takeToken(now: now) {
                 join(peer.address)
             }
-            // An older node that starts takes the first reply for everything. It has few keys, so its join has them.
+            // A node of Go Piko takes the first reply for everything. It starts with few keys, so its join has them.
             let isPaged = nodes.isEmpty || members[peer.id]?.isStarting == true
             let lacking = wholeDelta(above: digest, limit: isPaged ? Limit.page : .max)
             countOutbound(lacking)
@@ -321,7 +321,6 @@ extension Gossip {
         aliases.remove(address)
         guard isAnother(reply.from, address), accept(reply.from, claims: nil, isCertain: true) else { return nil }
         heartbeat(reply.from.id, isPacket: false)
-        members[reply.from.id]?.lastPull.joinsSince += 1
         if reply.from.address == address { members[reply.from.id]?.provenAddress = address }
         for node in reply.nodes { _ = receive(node, from: reply.from, isWhole: true) }
         if !isJoined {

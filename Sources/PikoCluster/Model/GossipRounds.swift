@@ -205,7 +205,8 @@ extension Gossip {
         guard dialing[address] == nil, dialing.count < limit else { return }
         dialing[address] = now + Limit.dialTime
         let digest = namesUnreachable ? [ownDigest] + order.compactMap { members[$0]?.digestEntry } : fullDigest
-        let state = pushesState(to: address) ? [ownDelta] : []
+        // A part of the state would leave a gap at a peer that has restarted. A large one is left for the peer to pull.
+        let state = own.entries.count <= Limit.pushedEntries ? [ownDelta] : []
         let bytes = GossipMessage.join(from: settings.peer, state, digest).bytes
         counters.connectionsOutbound += 1
         counters.streamBytesOutbound += UInt64(bytes.count)
@@ -214,22 +215,6 @@ extension Gossip {
         out.append(.join(bytes, to: address))
     }
 
-    /// Whether a join carries this node's state. It carries all or nothing, because a part would leave a gap at a peer
-    /// that has restarted. A large state is left for the peer to pull, unless the peer never does: without UDP, older
-    /// versions rely on the joins that they receive.
-    private mutating func pushesState(to address: String) -> Bool {
-        guard own.entries.count > Limit.pushedEntries else { return true }
-        guard let id = order.first(where: { members[$0]?.peer.address == address }),
-            let pull = members[id]?.lastPull, pull.joinsSince >= Limit.joinsWithoutPull, pull.version < own.version
-        else { return false }
-        recordPull(by: id)
-        return true
-    }
-
     /// The peer gets what it lacks of this node's present state.
-    mutating func recordPull(by id: String) {
-        let version = own.version
-        members[id]?.lastPull = (version, 0)
-        members[id]?.hasUnansweredAnnouncement = false
-    }
+    mutating func recordPull(by id: String) { members[id]?.hasUnansweredAnnouncement = false }
 }

@@ -30,8 +30,6 @@ struct Member: Sendable {
     var nextProof: Deadline = .distantPast
     /// How many digests in a row reported news of this node that had not arrived, and the version known meanwhile.
     private var missed: (version: UInt64, digests: Int) = (0, 0)
-    /// This node's version when the peer last sent a digest, and how many joins the peer has answered since.
-    var lastPull: (version: UInt64, joinsSince: Int) = (0, 0)
     /// Whether it has got an announcement, and has sent no digest since.
     var hasUnansweredAnnouncement: Bool = false
     private(set) var hasLeft = false
@@ -115,7 +113,7 @@ struct Member: Sendable {
 
     /// Returns the change for the router that follows from an entry.
     static func change(_ id: String, _ entry: GossipEntry) -> ClusterChange? {
-        // Older nodes accept such names. The entry is still replicated.
+        // Go Piko accepts such names. The entry is still replicated.
         guard !UntrustedText.hasControlCharacter(entry.key.utf8) else { return nil }
         if entry.key.hasPrefix(GossipKey.endpointPrefix) {
             let count = entry.isDeleted ? 0 : Int(entry.value) ?? 0

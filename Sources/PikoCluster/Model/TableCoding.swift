@@ -40,7 +40,7 @@ struct TableQuery: Equatable, Sendable {
     var run: UInt64
     var after: UInt64
     var entries: [TableEntry]
-    /// Asks only for the kinds that decide access. Version 0.3.0 ignores this, and sends all kinds.
+    /// Asks only for the kinds that decide access.
     var isAccessOnly: Bool
 
     /// A message type that gossip does not use, and the version of the format.

@@ -10,10 +10,6 @@ import PikoRuntime
 package final class StateDirectoryLock: Sendable {
     private let file: OpenFile
 
-    /// Time to wait for the lock. The systemd units of earlier releases (PIKO_GUARD=1) start this process while the
-    /// previous one still drains, and give it 90 seconds to start.
-    private static var timeout: TimeAmount { Environment["PIKO_GUARD"] == "1" ? .seconds(80) : .zero }
-
     /// Returns nil if the folder cannot be written, or if its file system has no locks.
     /// - Throws: if another server uses the folder.
     package init?(_ folder: TableFolder, log: Log) throws(ConfigurationError) {
@@ -35,7 +31,7 @@ package final class StateDirectoryLock: Sendable {
     private static func openAndLockFile(in folder: String) throws(EngineError) -> OpenFile {
         try FileSystem.createFolder(folder)
         let file = try OpenFile("\(folder)/lock", mode: .updateOrCreate)
-        if let error = file.lock(timeout: timeout) { throw error }
+        if let error = file.lock() { throw error }
         return file
     }
 

@@ -11,7 +11,7 @@ package struct BroadcastReceipt: Sendable {
     package var confirmed: [String] = []
     /// The peers that did not respond. They read the entries when they are reachable again.
     package var silent: [String] = []
-    /// The peers that share no table: Piko 0.9, older releases, or nodes without gossip keys.
+    /// The peers that share no table: Go Piko, or nodes without gossip keys.
     package var withoutTable: [String] = []
     /// Addresses of `cluster.join` that have timed out. Nodes that this one does not know may run there.
     package var timedOut: [String] = []

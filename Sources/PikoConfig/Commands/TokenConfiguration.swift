@@ -35,8 +35,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "hmac_secret_key", \.hmacSecretKey, .secret("a secret"),
                 """
-                Old form, without 'agent', 'client' or 'admin': the secret that signs the token. Other users can see \
-                it in the process list, so prefer \(variable).
+                For a server with separate keys, without 'agent', 'client' or 'admin': the secret that signs the \
+                token. Other users can see it in the process list, so prefer \(variable).
                 """),
             .init(
                 "state_dir", \.stateDir, .folder,
@@ -47,8 +47,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "endpoint", \.endpoints, .texts.neverEmpty("the name of an endpoint"),
                 """
-                Old form, without 'agent', 'client' or 'admin': the endpoints that the token permits, such as acme-*. \
-                Default: all.
+                For a server with separate keys, without 'agent', 'client' or 'admin': the endpoints that the token \
+                permits, such as acme-*. Default: all.
                 """),
             .init(
                 "device", \.device, .devices,
@@ -75,8 +75,8 @@ public struct TokenConfiguration: Equatable, Sendable {
             .init(
                 "port", \.port, .optionalWord("PORT"),
                 """
-                Old form, without 'agent', 'client' or 'admin': which port's secret to read from the file of \
-                --config.path. PORT is proxy, upstream or admin.
+                For a server with separate keys, without 'agent', 'client' or 'admin': which port's secret to read \
+                from the file of --config.path. PORT is proxy, upstream or admin.
                 """),
         ]
     }
@@ -117,7 +117,7 @@ public struct TokenConfiguration: Equatable, Sendable {
         if port == .admin { throw ConfigurationError("--tenant: expected --port proxy or upstream") }
         if server.upstream.tenants.contains(where: { $0.id == tenant }) { return }
         guard TenantID.isValid(tenant) else { throw .expected(TenantID.expected, at: "--tenant", got: tenant) }
-        // Older nodes ignore the tenant, and would open other names.
+        // Go Piko ignores the tenant, and would open other names.
         let names = endpoints.map { ("--endpoint", $0) } + (device.isEmpty ? [] : [("--device", device)])
         for (flag, name) in names where TenantID.candidateOwner(ofEndpoint: name) != tenant {
             throw .expected("names of the tenant, such as \(tenant)-*", at: flag, got: name)

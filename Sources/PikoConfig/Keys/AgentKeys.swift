@@ -303,7 +303,7 @@ extension ListenerConfiguration {
             ).unset(by: "0"),
             ConfigurationKey(
                 "disable_compression", \.disableCompression, .boolean,
-                "No effect. Piko never compresses or decompresses HTTP bodies."
+                "No effect. piko never compresses or decompresses HTTP bodies."
             )
             .with(.noEffect),
         ]

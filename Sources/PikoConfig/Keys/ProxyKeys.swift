@@ -47,7 +47,7 @@ extension ProxyConfiguration {
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,
                 """
-                Refuse TCP clients for all endpoints of Piko 0.9 agents. These agents do not report whether they serve \
+                Refuse TCP clients for all endpoints of Go Piko agents. These agents do not report whether they serve \
                 HTTP or TCP, so a forward could otherwise connect to an HTTP service.
                 """),
             .init(
@@ -107,7 +107,10 @@ extension ProxyConfiguration {
             .init("write_timeout", \.writeTimeout, .duration, "Timeout for a complete response. 0 disables it."),
             .init(
                 "idle_timeout", \.idleTimeout, .duration,
-                "Timeout of idle connections, and of bodies that make no progress. 0 disables it."),
+                """
+                Timeout of idle connections, and of bodies that make no progress. 0 disables it. With the default, \
+                connections from trusted_proxies get 620s, so that the load balancer closes them first.
+                """),
             ConfigurationKey(
                 "max_header_bytes", \.maxHeaderBytes, .integer(1024...16_777_216),
                 "Maximum size of a request head in bytes. Longer ones get a 431."

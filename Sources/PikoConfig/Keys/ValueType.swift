@@ -314,7 +314,7 @@ extension ValueType<[String]> {
 
     /// Names of header fields that neither the framing nor Piko needs.
     static var changeableNames: Self {
-        .names("a list of header names, none of them needed by HTTP or Piko") { HeaderEdits.mayChange($0.utf8) }
+        .names("a list of header names, none of them needed by HTTP or piko") { HeaderEdits.mayChange($0.utf8) }
     }
 
     /// Errors end before the first value, in case somebody has written whole headers with their secrets.
@@ -326,7 +326,7 @@ extension ValueType<[String]> {
 
     /// Header lines of the form "Name: value". Errors never show them, because they may contain a password.
     static var headerLines: Self {
-        var type = Self.texts("a list of headers such as \"X-Env: test\", none of them needed by HTTP or Piko") {
+        var type = Self.texts("a list of headers such as \"X-Env: test\", none of them needed by HTTP or piko") {
             HeaderEdits.mayAdd($0.utf8)
         }
         type.hasHeaders = true

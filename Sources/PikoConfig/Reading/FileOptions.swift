@@ -34,7 +34,7 @@ public struct FileOptions: Equatable, Sendable {
                 """
                 Run the checks of a start on this machine, including ports and state_dir, then exit. Unlike \
                 --config.check, accept a public port that denies all clients, and similar mistakes. \
-                Piko's systemd services run this check before a reload.
+                The systemd services run this check before a reload.
                 """),
             .init("watch", \.watch, .boolean, "Reload the file when it changes, as after SIGHUP."),
         ]

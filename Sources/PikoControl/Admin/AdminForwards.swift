@@ -12,8 +12,6 @@ final class AdminForwards {
     struct PeerReply: Sendable {
         let node: String
         let answer: HTTPResponse
-        /// Whether the peer runs an older version, and has responded to the fallback.
-        var isFallback = false
     }
 
     private struct PeerRequest {
@@ -59,32 +57,23 @@ final class AdminForwards {
 
     /// Sends a GET request to each of these peers.
     /// - Parameters:
-    ///   - fallback: the path to request instead if a peer responds with 404.
     ///   - timeout: the timeout for a peer without tunnels. Peers with tunnels get longer.
     ///   - target: returns the path to request, given the peer's id.
     func ask(
-        _ peers: [ClusterNode], for request: AdminRequest, fallback: String? = nil,
-        timeout: TimeAmount = AdminForwards.timeout, target: (String) -> String,
-        completion: @escaping ([PeerReply]) -> Void
+        _ peers: [ClusterNode], for request: AdminRequest, timeout: TimeAmount = AdminForwards.timeout,
+        target: (String) -> String, completion: @escaping ([PeerReply]) -> Void
     ) {
         guard !peers.isEmpty else { return completion([]) }
 
         var replies: [PeerReply] = []
         let count = peers.count
-        func get(_ page: String, from id: String, at address: String, timeout: Timeout) {
-            let lookup = AdminRequest(page, caller: request.caller, credentials: request.credentials)
-            ask(id, at: address, lookup, timeout: timeout) { answer in
-                if answer.status == 404, let fallback, page != fallback {
-                    return get(fallback, from: id, at: address, timeout: timeout)
-                }
-                replies.append(PeerReply(node: id, answer: answer, isFallback: page == fallback))
+        for peer in peers {
+            let lookup = AdminRequest(target(peer.id), caller: request.caller, credentials: request.credentials)
+            let timeout = Timeout(base: timeout, tunnels: peer.upstreamCount)
+            ask(peer.id, at: peer.adminAddress, lookup, timeout: timeout) { [id = peer.id] answer in
+                replies.append(PeerReply(node: id, answer: answer))
                 if replies.count == count { completion(replies) }
             }
-        }
-
-        for peer in peers {
-            let timeout = Timeout(base: timeout, tunnels: peer.upstreamCount)
-            get(target(peer.id), from: peer.id, at: peer.adminAddress, timeout: timeout)
         }
     }
 

@@ -11,9 +11,6 @@ import PikoRuntime
 struct AgentListHandler {
     typealias PeerReply = AdminForwards.PeerReply
 
-    /// Nodes before 0.2.0 list only their tunnels.
-    private static let fallback = "/status/upstream/agents"
-
     let node: ServerNode
     let forwards: AdminForwards
     let builder: BackgroundJobQueue
@@ -24,7 +21,7 @@ struct AgentListHandler {
     /// Whether gossip names the agents of all peers. Otherwise each list needs all agents of each peer.
     var arePeersCurrent: Bool {
         let ids = node.otherNodes.map(\.id)
-        return node.directory.read { ids.allSatisfy($0.peers.isCurrent) }
+        return node.directory.read { ids.allSatisfy($0.peers.hasReported) }
     }
 
     /// The peers that may know a selected agent.
@@ -43,11 +40,10 @@ struct AgentListHandler {
 
     // MARK: Selected agents
 
-    /// Responds to a peer with this node's agents. With `?since=`, the response is a `NodeAgentsReport`; older nodes
-    /// ignore that parameter.
+    /// Responds to a peer with this node's agents. With `?since=`, the response is a `NodeAgentsReport`.
     func listLocalAgents(_ query: QueryFields, completion answer: @escaping (HTTPResponse) -> Void) {
         if let stamp = query["since"] {
-            return makeLocalReport(since: stamp, isDelta: query["delta"] != nil) { report in
+            return makeLocalReport(since: stamp) { report in
                 builder.run({ .json(report.json) }, then: answer)
             }
         }
@@ -68,7 +64,7 @@ struct AgentListHandler {
         completion: @escaping ([FleetAgent], _ silent: [String]) -> Void
     ) {
         let target = { (_: String) in selection.appendedAsQuery(to: "/status/upstream/fleet") }
-        forwards.ask(peers(knowing: selection), for: request, fallback: Self.fallback, target: target) { replies in
+        forwards.ask(peers(knowing: selection), for: request, target: target) { replies in
             collectLocalAgents(selection) { [node] own in
                 builder.run(
                     { Self.mergeAgentLists(selection, localAgents: own, peerReplies: replies, on: node) },
@@ -86,9 +82,7 @@ struct AgentListHandler {
         var parts = own.flatMap { $0 } + node.directory.read { $0.local }.disconnected(matching: selection)
         var silent: [String] = []
         for reply in replies {
-            // Older nodes ignore the selection.
-            let selected = decodeAgents(in: reply)?.filter(selection.matches)
-            if let selected { parts += selected } else { silent.append(reply.node) }
+            if let selected = decodeAgents(in: reply) { parts += selected } else { silent.append(reply.node) }
         }
 
         parts += node.storedAgents.agents(
@@ -105,7 +99,6 @@ struct AgentListHandler {
 
     private static func decodeAgents(in reply: PeerReply) -> [FleetAgent]? {
         guard reply.answer.status == 200 else { return nil }
-        if reply.isFallback { return TunnelStatusRow.decodeList(reply.answer.body).map(\.fleetPart) }
         return JSONValue(parsing: reply.answer.body)?.elements?.compactMap { FleetAgent($0) }
     }
 
@@ -130,17 +123,17 @@ struct AgentListHandler {
     func collectReports(
         for request: AdminRequest, since stamps: [String: String], completion: @escaping ([NodeAgentsReport]) -> Void
     ) {
-        forwards.ask(node.otherNodes, for: request, fallback: Self.fallback, timeout: Self.reportTimeout) { id in
+        forwards.ask(node.otherNodes, for: request, timeout: Self.reportTimeout) { id in
+            // Without `delta`, a node of 0.8.0 sends all agents after any change.
             "/status/upstream/fleet?delta=true&since=\(PercentEncoding.pathSegment(stamps[id] ?? "0"))"
         } completion: { replies in
-            makeLocalReport(since: stamps[node.id] ?? "0", isDelta: true) { own in
+            makeLocalReport(since: stamps[node.id] ?? "0") { own in
                 builder.run({ [own] + replies.map(Self.decodeAgentReport) }, then: completion)
             }
         }
     }
 
-    /// - Parameter isDelta: false for older nodes, which need all agents after any change.
-    private func makeLocalReport(since stamp: String, isDelta: Bool, completion: @escaping (NodeAgentsReport) -> Void) {
+    private func makeLocalReport(since stamp: String, completion: @escaping (NodeAgentsReport) -> Void) {
         builder.run(
             { [node, run] () -> NodeAgentsReport in
                 let local = node.directory.read { $0.local }
@@ -149,7 +142,7 @@ struct AgentListHandler {
                 report.isLeaving = !node.readiness.isServing.load(ordering: .relaxed)
                 guard report.stamp != stamp else { return report }
 
-                let known = isDelta && stamp.hasPrefix(run) ? UInt64(stamp.dropFirst(run.count)) : nil
+                let known = stamp.hasPrefix(run) ? UInt64(stamp.dropFirst(run.count)) : nil
                 report.changed = local.journal.changes(since: known)
                 report.agents = report.changed?.flatMap(local.connected(id:)) ?? local.connected
                 return report
@@ -157,16 +150,11 @@ struct AgentListHandler {
     }
 
     private static func decodeAgentReport(in reply: PeerReply) -> NodeAgentsReport {
-        let isReport = reply.answer.status == 200 && reply.answer.body.first == UInt8(ascii: "{")
-        if isReport,
-            let report = JSONValue(parsing: reply.answer.body).flatMap({ NodeAgentsReport($0, of: reply.node) })
-        {
-            return report
-        }
+        let json: JSONValue? = reply.answer.status == 200 ? JSONValue(parsing: reply.answer.body) : nil
+        if let report = json.flatMap({ NodeAgentsReport($0, of: reply.node) }) { return report }
 
-        let agents = Self.decodeAgents(in: reply)
-        var report = NodeAgentsReport(node: reply.node, agents: agents?.filter(\.isOnline))
-        report.isSilent = agents == nil
+        var report = NodeAgentsReport(node: reply.node, agents: nil)
+        report.isSilent = true
         return report
     }
 }

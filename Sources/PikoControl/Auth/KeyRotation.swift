@@ -76,7 +76,7 @@ extension ServerNode {
                 return row
             }
 
-            // An older node does not report the key, so it may be any of them.
+            // An old stored row does not name the key, so it may be any of them.
             let signer = row.signedBy ?? keys[keys.count - 1]
             let isOld =
                 signer != first && signer != TunnelStatusRow.otherSigner

@@ -19,7 +19,7 @@ import Synchronization
 struct ReportHeader: Codable, Equatable, Sendable {
     let id: String
     var time: WallTime
-    /// `KeyFingerprints.layout`; nil for older versions.
+    /// `KeyFingerprints.layout`.
     var keyLayout: String?
     /// True while the node's keys are younger than `PeerConsistencyCheck.probation`.
     var hasNewKeys: Bool?

@@ -138,7 +138,7 @@ final class ReportPublisher {
 
     private func publish(_ whole: DirectoryReport, with attachment: ReportAttachment) {
         let header = makeHeader(secrets: attachment.secrets)
-        let report = node.directory.read { $0.reportForPeers(whole) }
+        let report = whole.withoutOutages
         var isUrgent = true
         if var last = sent {
             let wasClockSet = header.time.distance(to: last.header.time + (loop.now - last.at)) > .seconds(1)

@@ -5,7 +5,7 @@ import PikoCore
 
 package enum FeatureName: String, CaseIterable, Sendable {
     case acme, devices, diagnostics, login, tenants
-    /// The part of `tenants` that accepts kept tokens. Release 0.3.0 lacks it.
+    /// The part of `tenants` that accepts kept tokens. A node of 0.8.0 refuses `keep-tokens` if a peer lacks it.
     case keptTokens = "kept-tokens"
 
     /// Whether nodes gossip that they have the feature. Peers must know which nodes enforce its table entries.

@@ -16,9 +16,6 @@ package struct UpstreamPortRequest {
 
 /// Finds out whether a conflicting agent is alive. Its state lasts while the request waits.
 package protocol AgentConflictProbing: AnyObject {
-    /// Whether a feature has accepted the agent despite a conflict, so that the probe is not repeated after the
-    /// handshake moves to the tunnel's loop.
-    var isTolerated: Bool { get set }
     /// Pings the other agents of the endpoint. Returns true if the request must wait, false if one of them is alive.
     func waitsForConflictProbe(with agent: AgentHandshake, at endpoint: String) -> Bool
 }

@@ -315,7 +315,7 @@ final class ServerPhases: RequestPhases {
             client.isForwarded || server.node.soleListenerID(of: client.endpoint) == named
         else { return false }
 
-        // Piko 0.9, which has no proof, refuses an upgrade with bytes behind it. Our older nodes ignore them.
+        // Piko 0.9, which has no proof, refuses an upgrade with bytes behind it.
         if let peer = client.upstream.pool?.settings.node { return !server.membership.proof(to: peer).isEmpty }
         return tunnel(of: client)?.resumes?.id == named
     }

@@ -19,7 +19,7 @@ extension ServerNode {
     ///
     /// A new key is not refused, because clients that verify by CA accept it. New tokens pin it. Nodes get a new key
     /// one after the other, so each announces its pin, and accepts those of its peers. It also accepts the key that it
-    /// started with, since nodes before 0.8.0 announce none.
+    /// started with, since peers without gossip keys announce none.
     func followPinnedKey(startedWith first: PinnedServer, gossip: LoopBound<GossipShell>) {
         guard let pin = tls.proxy?.pin else { return }
         let peers: [String] = cluster.proofs.acceptsUnsealed ? [] : cluster.nodes.flatMap(\.features).sorted()

@@ -23,10 +23,10 @@ package struct AgentHandshake: Sendable {
     var isNested = false
     /// The agent's file lock, scoped to its machine, tenant and subject; nil if it holds none.
     var lock: AgentLivenessLock?
-    /// When its process started; nil for older agents.
+    /// When its process started; nil for Go Piko.
     var startedAt: Deadline?
     var connectedAt: Deadline = .distantPast
-    /// How long the agent keeps an interrupted session. Older agents do not announce it, and get the default.
+    /// How long the agent keeps an interrupted session. An agent that announces no time gets the default.
     var resumeTimeout: TimeAmount = .minutes(2)
     /// Empty for Piko 0.9, which does not announce it.
     var version = ""
@@ -50,9 +50,6 @@ package struct AgentHandshake: Sendable {
     var supports: PeerSupport = []
     /// Distinguishes a device from other machines that run a copy of its disk.
     package var machineID: String?
-    /// Whether the agent has sent a machine id. Older agents send none, and `machineID` is then their process id.
-    package var sendsMachineID = false
-    package var ownMachineID: String? { sendsMachineID ? machineID : nil }
     /// The name of the device, by its token; nil for other agents.
     package var device: String?
     /// Other nodes that the agent's process was connected to. Tunnels of the endpoint there may be the agent's own.
@@ -82,8 +79,7 @@ package struct AgentHandshake: Sendable {
         isUDP = request.service == .udp
         isExclusive = request.isExclusive
         isStandby = request.isStandby
-        sendsMachineID = request.machineID != nil
-        machineID = request.machineID ?? request.process
+        machineID = request.machineID
         device = bearer?.isDevice == true ? bearer?.subject : nil
         visited = request.visited
         connectedAt = .now

@@ -12,7 +12,6 @@ final class ConflictProbe: AgentConflictProbing {
     private static let timeout: TimeAmount = .seconds(6)
     private static let interval: TimeAmount = .milliseconds(100)
 
-    var isTolerated = false
     /// Runs the handshake's decision again.
     var resume: (() -> Void)?
     private let server: ServerLoop

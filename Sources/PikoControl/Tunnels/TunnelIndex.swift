@@ -215,7 +215,7 @@ extension ClusterListenerID {
     }
 
     /// Identifies the agent in the cookies of sticky sessions.
-    /// - Parameter service: the agent's id for its service. Older agents all send 1.
+    /// - Parameter service: the agent's id for its service. A single character, such as 1, names none.
     func stickyAgentID(service: String) -> StickyAgentID? {
         func digest(_ text: String) -> String { PeerDigest.of(text, for: "mark") ?? "" }
         let service = service.utf8.count > 1 ? service : id

@@ -49,7 +49,7 @@ struct TunnelOpener {
     func startTunnel(for endpoint: String, on connection: Connection) -> Bool {
         let listener = ClusterListenerID.parse(request.listener, endpoint: endpoint)
         let lanes = TunnelLaneQuota(offered: request.lanes, tunnel: tunnelID, nodeLanes: server.node.lanes)
-        let resumes = isOurAgent && request.resumption != nil ? listener?.publicName : nil
+        let resumes = isOurAgent && request.offersResumption ? listener?.publicName : nil
 
         var response = makeResponse(for: endpoint)
         response.sendsPreambles = resumes != nil

@@ -12,7 +12,7 @@ import PikoRuntime
     import Foundation
 #endif
 
-/// An open tunnel, or the last one of an offline agent. Older nodes send fewer fields.
+/// An open tunnel, or the last one of an offline agent. A stored row may have fewer fields.
 struct TunnelStatusRow: Decodable, Sendable {
     var endpoint: String
     var addr: String?
@@ -44,7 +44,7 @@ struct TunnelStatusRow: Decodable, Sendable {
     var tenant: String?
     /// The transport that carries the packets of UDP clients: "udp" or "tunnel"; nil without UDP clients.
     var packets: String?
-    /// The id of the secret that has signed its token, or `otherSigner`; nil without a token, and from older nodes.
+    /// The id of the secret that has signed its token, or `otherSigner`; nil without a token, and in old stored rows.
     var signedBy: String?
     /// `needsOldKey`: the agent depends on a secret other than the first. `isRecorded`: the shared table records it as
     /// a device without persistent storage. The responding node computes both.
@@ -148,7 +148,7 @@ struct TunnelStatusRow: Decodable, Sendable {
         ] + others + flags
     }
 
-    /// This row as a `FleetAgent`, for stored rows and for the rows of older nodes.
+    /// This row as a `FleetAgent`, for stored rows.
     var fleetPart: FleetAgent {
         let address = addr.map { HostPort($0)?.host ?? $0 } ?? ""
         let id =

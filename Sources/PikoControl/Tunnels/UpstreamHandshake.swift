@@ -371,14 +371,13 @@ final class UpstreamHandshake: ConnectionHandler {
 
     private func move(_ connection: Connection, to tunnelID: TunnelID, _ bytes: UnsafeRawBufferPointer) {
         self.tunnelID = nil
-        let (grant, isTolerated) = (grant, conflicts.isTolerated)
+        let grant = grant
         finish()
         let node = server.node
         do throws(EngineError) {
             let moving = try connection.detach(extra: bytes)
             let sent = node.loops.members[tunnelID.loop].post { (server: ServerLoop) in
                 let handshake = UpstreamHandshake(server: server, tunnelID: tunnelID, grant: grant)
-                handshake.conflicts.isTolerated = isTolerated
                 UpstreamHandshake.land(moving, handshake, tunnelID)
             }
             if !sent { node.registry.leave(tunnelID) }

@@ -156,7 +156,7 @@ public final class TokenGrant: Sendable {
         identityLines = ""
         disconnect = rules.disconnectsAtExpiry ? end : .distantFuture
         scope = claims.scope.flatMap { AdminScope(rawValue: $0) }
-        // With a tenant or a scope, an empty list only makes older nodes refuse the token.
+        // With a tenant or a scope, an empty list only makes Go Piko refuse the token.
         let namesNone = endpoints?.isEmpty ?? true
         let isUnrestricted = endpoints == nil && !rules.requiresClaim
         permitsAdmin = bearer.tenant == nil && (claims.scope == nil ? isUnrestricted : scope != nil && namesNone)

@@ -11,7 +11,7 @@ public enum EndpointGossipAttribute: Hashable, Sendable {
     case stopping
     /// Set together with `unhealthy`: an agent that is shutting down still has a healthy service.
     case draining
-    /// Set together with `unhealthy` and `draining`, which older nodes rank second: only standbys are healthy.
+    /// Set together with `unhealthy` and `draining`, the only form that nodes of 0.8.0 read.
     case standby
     /// A standby has just returned from an outage, and the primary may be about to follow.
     case returning

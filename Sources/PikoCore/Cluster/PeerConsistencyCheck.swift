@@ -23,7 +23,7 @@ public struct KeyFingerprints: Codable, Equatable, Sendable {
 public struct PeerKeysAndClock: Sendable {
     /// The fingerprints of the peer's keys for agents; nil if gossip is not encrypted.
     public var agentKeys: KeyFingerprints?
-    /// The peer's `KeyFingerprints.layout`; nil if it runs an older version.
+    /// The peer's `KeyFingerprints.layout`.
     public var keyLayout: String?
     public var hasNewKeys: Bool?
     /// How far the peer's clock is ahead of this node's.
@@ -64,9 +64,6 @@ public struct PeerConsistencyCheck: Sendable {
                 return peer?.keyLayout == own.layout && age >= Self.probation && peer?.hasNewKeys != true
             }
     }
-
-    /// Whether a peer runs a version that does not store devices by tenant.
-    public var hasOlderPeer: Bool { peers.contains { $0 != nil && $0?.keyLayout == nil } }
 
     /// How far the slowest clock is behind that of this node.
     public var lag: TimeAmount {

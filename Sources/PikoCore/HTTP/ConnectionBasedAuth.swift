@@ -5,7 +5,7 @@
 /// Recognizes NTLM and Negotiate authentication in header fields.
 public enum ConnectionBasedAuth {
     /// The value of `Expect` (RFC 9110 10.1.1) with which a node asks an agent or a peer to reserve its upstream
-    /// connection for this client. Older versions refuse the request with 417, instead of sharing an authenticated
+    /// connection for this client. Go Piko refuses the request with 417, instead of sharing an authenticated
     /// connection.
     public static let expectation: StaticString = "piko-login"
 

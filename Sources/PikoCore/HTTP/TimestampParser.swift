@@ -1,24 +1,7 @@
 // SPDX-License-Identifier: MIT
-// Reads times as certificate authorities write them: in JSON (RFC 3339) and in header fields (RFC 9110 5.6.7). Pure,
-// safe for arbitrary bytes.
+// Reads the times in header fields (RFC 9110 5.6.7). Pure, safe for arbitrary bytes.
 
 package enum TimestampParser {
-    /// Reads a time such as "2026-01-02T04:00:00Z" or "2026-01-02T04:00:00.5+01:00".
-    package static func parseRFC3339(_ text: String) -> WallTime? {
-        let bytes = Array(text.utf8)
-        guard bytes.count >= 20, bytes[4] == UInt8(ascii: "-"), bytes[7] == UInt8(ascii: "-"),
-            bytes[10] | 0x20 == UInt8(ascii: "t"), bytes[13] == UInt8(ascii: ":"), bytes[16] == UInt8(ascii: ":"),
-            let year = parseNumber(bytes[0..<4]), let month = parseNumber(bytes[5..<7]),
-            let day = parseNumber(bytes[8..<10]),
-            let time = parseTimeOfDay(bytes[11..<19])
-        else { return nil }
-
-        var rest = bytes[19...]
-        if rest.first == UInt8(ascii: ".") { rest = rest.dropFirst().drop { (0x30...0x39).contains($0) } }
-        guard let zone = parseUTCOffset(rest) else { return nil }
-        return wallTime(year: year, month: month, day: day, seconds: time - zone)
-    }
-
     /// Returns the wait that a Retry-After field asks for.
     package static func parseRetryAfter(_ field: String, now: WallTime) -> TimeAmount? {
         if let seconds = UInt64(field) { return .seconds(seconds) }
@@ -53,16 +36,6 @@ package enum TimestampParser {
             minute < 60, second <= 60
         else { return nil }
         return hour * 3600 + minute * 60 + second
-    }
-
-    /// Converts "Z" or an offset such as "+01:00" to seconds.
-    private static func parseUTCOffset(_ text: ArraySlice<UInt8>) -> Int? {
-        guard let sign = text.first else { return nil }
-        if sign | 0x20 == UInt8(ascii: "z"), text.count == 1 { return 0 }
-        guard sign == UInt8(ascii: "+") || sign == UInt8(ascii: "-"), text.count == 6,
-            let offset = parseTimeOfDay(text.dropFirst() + Array(":00".utf8))
-        else { return nil }
-        return sign == UInt8(ascii: "+") ? offset : -offset
     }
 
     /// Converts a calendar date to a time; the inverse of `HTTPDate`. Years are counted from March, so that a leap day

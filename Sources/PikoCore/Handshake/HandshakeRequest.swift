@@ -3,14 +3,6 @@
 // value; the default is the request of Piko 0.9.
 
 public struct HandshakeRequest: Equatable, Sendable {
-    /// How an agent resumes TCP sessions.
-    public enum ResumptionSupport: String, Sendable {
-        case supported = "1"
-        /// The agent supports resumption, and also reconnects quickly after losing a tunnel. Only older nodes treat
-        /// this differently from `supported`.
-        case returnsSoon = "2"
-    }
-
     /// The tenant's id; empty if there is no tenant.
     public var tenant = ""
     /// From an agent: the ID of its listener or of its shared connections, so that a node recognizes a reconnect. From
@@ -46,7 +38,8 @@ public struct HandshakeRequest: Equatable, Sendable {
     public var serviceName: String?
     /// How long the agent waits for a silent node.
     public var lostTimeout: TimeAmount?
-    public var resumption: ResumptionSupport?
+    /// The agent resumes TCP sessions.
+    public var offersResumption = false
     /// How long the agent keeps an interrupted session.
     public var resumeTimeout: TimeAmount?
     /// The agent asks the node to send the caller's name with each stream, for the audit log.
@@ -106,7 +99,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         visited = fields.text(.visited)?.split(separator: ",").map(String.init) ?? []
         serviceName = fields.text(.service, limit: 16)
         lostTimeout = fields.text(.lostTimeout, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
-        resumption = fields.text(.resume).map { ResumptionSupport(rawValue: $0) ?? .supported }
+        offersResumption = fields.has(.resume)
         resumeTimeout = fields.text(.resumeTimeout, limit: 16).flatMap { UInt64($0) }.map(TimeAmount.milliseconds)
         wantsCallers = fields.has(.callers)
         offersChannel = fields.has(.channel)
@@ -157,7 +150,7 @@ public struct HandshakeRequest: Equatable, Sendable {
         writer.add(.visited, list: visited)
         writer.add(.service, value: serviceName)
         writer.add(.lostTimeout, value: lostTimeout?.milliseconds)
-        writer.add(.resume, value: resumption?.rawValue)
+        writer.add(.resume, if: offersResumption)
         writer.add(.resumeTimeout, value: resumeTimeout?.milliseconds)
         writer.add(.callers, if: wantsCallers)
         writer.add(.channel, if: offersChannel)

@@ -110,7 +110,7 @@ public struct HandshakeResponse: Equatable, Sendable {
         acceptsStreams = fields.has(.streams)
         path = fields.printableText(.path).flatMap(ForwardStreamRouting.init)
         isLost = fields.has(.lost)
-        healthVersion = fields.printableText(.health).map { Int($0) ?? 1 }
+        healthVersion = fields.printableText(.health).flatMap { Int($0) }
         hosts = fields.printableText(.hosts)?.split(separator: ",").prefix(3).map(String.init) ?? []
         publicURL = fields.printableText(.publicURL).flatMap { PublicURL($0) }
         seenAs = fields.printableText(.seenAs)
@@ -188,8 +188,7 @@ public struct HandshakeResponse: Equatable, Sendable {
     }
 
     public var supports: PeerSupport {
-        let levels: [PeerSupport] = [.health, .outages, .reasons, .anyNotice]
-        let reports = healthVersion.map { levels[min(max($0, 1), levels.count) - 1] } ?? []
+        let reports: PeerSupport = (healthVersion ?? 0) >= Self.currentHealthVersion ? .reports : []
         return [reports, sendsPreambles ? .preambles : [], hasChannels ? .channels : [], namesCallers ? .callers : []]
     }
 

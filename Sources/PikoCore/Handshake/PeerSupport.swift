@@ -14,15 +14,11 @@ public struct PeerSupport: OptionSet, Sendable {
     /// An agent presents a renewed token in the tunnel.
     public static let renewal = Self(rawValue: 1 << 4)
 
-    /// A node's levels of `x-piko-health`, from 1 to 4. Each includes the lower ones. From `reasons` on, a stop does
-    /// not change the service's health. Only with `anyNotice` does a node keep a tunnel that sends an unknown code.
-    public static let health = Self(rawValue: 0b0001 << 5)
-    public static let outages = Self(rawValue: 0b0011 << 5)
-    public static let reasons = Self(rawValue: 0b0111 << 5)
-    public static let anyNotice = Self(rawValue: 0b1111 << 5)
+    /// A node accepts an agent's reports, and ignores those that it does not know.
+    public static let reports = Self(rawValue: 1 << 5)
 
     /// As `sendsPreambles`, `hasChannels` and `namesCallers` of `HandshakeResponse`.
-    public static let preambles = Self(rawValue: 1 << 9)
-    public static let channels = Self(rawValue: 1 << 10)
-    public static let callers = Self(rawValue: 1 << 11)
+    public static let preambles = Self(rawValue: 1 << 6)
+    public static let channels = Self(rawValue: 1 << 7)
+    public static let callers = Self(rawValue: 1 << 8)
 }

@@ -27,11 +27,8 @@ public enum TunnelNotice: Equatable, Sendable {
     case lock(UInt32)
     case unknown(UInt32)
 
-    /// A range of codes, what their receiver must support, and what an older one gets instead. The closure gets the
-    /// offset in the range.
-    private typealias Row = (
-        codes: ClosedRange<UInt32>, needs: PeerSupport, fallback: ServiceHealth?, notice: @Sendable (UInt32) -> Self?
-    )
+    /// A range of codes, and what their receiver must support. The closure gets the offset in the range.
+    private typealias Row = (codes: ClosedRange<UInt32>, needs: PeerSupport, notice: @Sendable (UInt32) -> Self?)
 
     /// All codes. Those up to 16 end the tunnel, and yamux defines 0 to 2. Up to 31, nodes send them, and from 32 on,
     /// agents. An agent takes an unknown code for `goingAway`, so a new one for agents needs a new `PeerSupport`.
@@ -44,38 +41,38 @@ public enum TunnelNotice: Equatable, Sendable {
         row(19, .certificateLimit, needs: .certificateNotices),
         row(20, .oldKey, needs: .keyNotices),
         row(21, .tokenExpires, needs: .renewal),
-        row(32, .health(.healthy), needs: .health),
-        row(33, .health(.refuses), needs: .health),
-        row(34, .health(.isSilent), needs: .health),
-        row(35, .health(.breaksOff), needs: .health),
-        row(36, .health(.stopping), needs: .outages, or: .fails(503)),
-        row(37, .health(.disabled), needs: .reasons, or: .refuses),
-        row(38, .health(.withdrawn), needs: .anyNotice),
-        row(39, .oneNodeOnly, needs: .anyNotice),
-        row(40, .enoughNodes, needs: .anyNotice),
-        row(41, .throttled, needs: .anyNotice),
-        row(64, .health(.unchecked), needs: .reasons, or: .fails(503)),
-        row(65, .health(.unresolved), needs: .reasons, or: .refuses),
-        row(66, .health(.noRoute), needs: .reasons, or: .refuses),
-        row(67, .health(.untrusted), needs: .reasons, or: .refuses),
-        row(68, .health(.failsTLS), needs: .reasons, or: .refuses),
-        row(69, .health(.speaksTLS), needs: .reasons, or: .breaksOff),
-        row(70, .health(.notHTTP), needs: .reasons, or: .breaksOff),
-        row(71, .health(.notServing), needs: .reasons, or: .fails(503)),
-        (256...511, .reasons, .fails(503), { .health(.failsGRPC(UInt8($0))) }),
-        (1100...1999, .health, nil, { .health(.fails(100 + UInt16($0))) }),
-        row(2000, .outage(.ended), needs: .outages),
-        row(2001, .outage(.began(secondsAgo: nil)), needs: .outages),
-        (2002...2257, .outages, nil, { .outage(.began(secondsAgo: UInt8($0))) }),
-        (0x100_0000...0x1FF_FFFF, .anyNotice, nil, error(at:)),
-        (0x200_0000...0x2FF_FFFF, [], nil, { .lock($0) }),
-        (0x300_0000...0x3FF_FFFF, .anyNotice, nil, { target(at: $0, state: .responds) }),
-        (0x400_0000...0x4FF_FFFF, .anyNotice, nil, { target(at: $0, state: .unknown) }),
-        (0x500_0000...0x5FF_FFFF, .anyNotice, nil, { target(at: $0, state: .unresponsive) }),
+        row(32, .health(.healthy), needs: .reports),
+        row(33, .health(.refuses), needs: .reports),
+        row(34, .health(.isSilent), needs: .reports),
+        row(35, .health(.breaksOff), needs: .reports),
+        row(36, .health(.stopping), needs: .reports),
+        row(37, .health(.disabled), needs: .reports),
+        row(38, .health(.withdrawn), needs: .reports),
+        row(39, .oneNodeOnly, needs: .reports),
+        row(40, .enoughNodes, needs: .reports),
+        row(41, .throttled, needs: .reports),
+        row(64, .health(.unchecked), needs: .reports),
+        row(65, .health(.unresolved), needs: .reports),
+        row(66, .health(.noRoute), needs: .reports),
+        row(67, .health(.untrusted), needs: .reports),
+        row(68, .health(.failsTLS), needs: .reports),
+        row(69, .health(.speaksTLS), needs: .reports),
+        row(70, .health(.notHTTP), needs: .reports),
+        row(71, .health(.notServing), needs: .reports),
+        (256...511, .reports, { .health(.failsGRPC(UInt8($0))) }),
+        (1100...1999, .reports, { .health(.fails(100 + UInt16($0))) }),
+        row(2000, .outage(.ended), needs: .reports),
+        row(2001, .outage(.began(secondsAgo: nil)), needs: .reports),
+        (2002...2257, .reports, { .outage(.began(secondsAgo: UInt8($0))) }),
+        (0x100_0000...0x1FF_FFFF, .reports, error(at:)),
+        (0x200_0000...0x2FF_FFFF, [], { .lock($0) }),
+        (0x300_0000...0x3FF_FFFF, .reports, { target(at: $0, state: .responds) }),
+        (0x400_0000...0x4FF_FFFF, .reports, { target(at: $0, state: .unknown) }),
+        (0x500_0000...0x5FF_FFFF, .reports, { target(at: $0, state: .unresponsive) }),
     ]
 
-    private static func row(_ code: UInt32, _ notice: Self, needs: PeerSupport, or old: ServiceHealth? = nil) -> Row {
-        (code...code, needs, old, { _ in notice })
+    private static func row(_ code: UInt32, _ notice: Self, needs: PeerSupport) -> Row {
+        (code...code, needs, { _ in notice })
     }
 
     private static func error(at offset: UInt32) -> Self? {
@@ -109,9 +106,5 @@ public enum TunnelNotice: Equatable, Sendable {
     /// From an agent, anything else ends the tunnel. A newer agent may send unknown reports.
     public var isReport: Bool { code >= 32 }
 
-    /// What this peer gets: the notice itself, the closest one that it knows, or nothing.
-    public func adapted(to peer: PeerSupport) -> Self? {
-        guard let row else { return nil }
-        return peer.contains(row.needs) ? self : row.fallback.flatMap { Self.health($0).adapted(to: peer) }
-    }
+    public func isSupported(by peer: PeerSupport) -> Bool { row.map { peer.contains($0.needs) } ?? false }
 }

@@ -6,17 +6,17 @@
 /// A client must reach the same service through any node, even after its agent has restarted, and nodes share no
 /// session table. So the client stores this id, and nodes gossip the ids of their agents. An id has 8 characters for
 /// the agent's process, 4 for the route and 4 for the service. A restarted agent keeps the last 8, and so takes over
-/// the clients. Two running agents can have the same last 8, so an agent whose process also matches is preferred. Older
-/// nodes write 12 characters for the process alone. The id only selects an agent, and never authorizes a request.
+/// the clients. Two running agents can have the same last 8, so an agent whose process also matches is preferred. The
+/// id only selects an agent, and never authorizes a request.
 public struct StickyAgentID: Hashable, Sendable, CustomStringConvertible {
     public let description: String
     /// Maximum number of agents in a cookie. It has one for each route of a host.
     private static let maxCount = 8
-    private static let lengths = 8...16
+    private static let length: Int = 16
 
     /// Returns nil if the text is not a valid id.
     public init?(_ text: some StringProtocol) {
-        guard text.utf8.allSatisfy(ByteClass.isAlphanumeric), Self.lengths.contains(text.utf8.count) else { return nil }
+        guard text.utf8.allSatisfy(ByteClass.isAlphanumeric), text.utf8.count == Self.length else { return nil }
         description = String(text)
     }
 
@@ -29,12 +29,8 @@ public struct StickyAgentID: Hashable, Sendable, CustomStringConvertible {
     }
 
     func hasSameProcess(as other: Self) -> Bool { isEqual(to: other, in: 0..<8) }
-    func hasSameRoute(as other: Self) -> Bool { isLong && other.isLong && isEqual(to: other, in: 8..<12) }
-    func hasSameService(as other: Self) -> Bool {
-        hasSameProcess(as: other) || isLong && other.isLong && isEqual(to: other, in: 8..<16)
-    }
-
-    private var isLong: Bool { description.utf8.count == Self.lengths.upperBound }
+    func hasSameRoute(as other: Self) -> Bool { isEqual(to: other, in: 8..<12) }
+    func hasSameService(as other: Self) -> Bool { hasSameProcess(as: other) || isEqual(to: other, in: 8..<16) }
 
     private func isEqual(to other: Self, in range: Range<Int>) -> Bool {
         description.utf8.dropFirst(range.lowerBound).prefix(range.count)

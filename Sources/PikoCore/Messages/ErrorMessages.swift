@@ -275,7 +275,7 @@ extension Message {
             fix: "Correct DNS or `/etc/hosts`, or list the address too."),
         .cause(
             "ntlm and negotiate need a newer version of piko on all nodes and agents",
-            "An older node or agent would share the authenticated connection.", fix: "Upgrade all nodes and agents."),
+            "A node or agent of Go Piko would share the authenticated connection.", fix: "Replace it with piko."),
         .cause(
             "the node is at its limit, and this tenant has the most connections",
             "The node refuses its largest user first, for a fair share.",

@@ -475,7 +475,7 @@ extension Message {
             fix: "If it is a clone, this is intended. Otherwise swap the names back."),
         .warning(
             "two machines have the token of one device", "Two machines use the token of one device.",
-            fix: "Upgrade their agents, so that the clone gets its own name."),
+            fix: "Remove the token from the disk image. The clone asks for a name of its own."),
         .warning(
             unclear: "two machines were one device: the later one has a name of its own",
             "A clone of a device has connected, and got a name of its own.",

@@ -39,7 +39,7 @@ public struct ListenerEnableOverrides: Equatable, Sendable {
     }
 
     private static let firstLine = "piko-switch 1"
-    /// The line that `disable --all` writes. Version 0.2.0 cannot parse it, and so also disables all listeners.
+    /// The line that `disable --all` writes.
     private static let allLine = "all listeners disabled"
 
     public var settings: [String: Setting] = [:]

@@ -401,8 +401,6 @@ extension UpstreamSearch {
             let canGoOn = query.isBuffered ? !progress.isLastResort : mayForward(query)
             if here.fitness == .unhealthy { return canGoOn && there.fitness != .unhealthy }
             guard canGoOn, !here.isSticky else { return false }
-            // Older nodes rank a stopping agent above a standby.
-            if here.fitness == .stopping { return query.isBuffered && there.fitness.isStandby && there < here }
             return here.fitness.isStandby && there.fitness < .standby
         }
         guard there == here, !here.isSticky, candidates.balancesAcrossCluster else { return there < here }

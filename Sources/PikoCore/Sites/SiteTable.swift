@@ -85,7 +85,7 @@ public struct SiteTable: Sendable {
 
     /// Records whether a route had an agent recently.
     public mutating func set(_ route: String, hadAgent: Bool) {
-        // Ignore routes with control characters. Older nodes accept them, and write them into the shared table.
+        // Ignore routes with control characters. A stored table may have them.
         guard !UntrustedText.hasControlCharacter(route.utf8) else { return }
         if parts.updateRouteSource(route, source: .past, isKnown: hadAgent) { version += 1 }
     }

@@ -4,7 +4,7 @@
 /// Filters agents by the query parameters `tenant_id`, `endpoint_id` and `agent_id`. A node passes the filter to its
 /// peers, so that they return only matching agents.
 public struct FleetFilter: Hashable, Sendable {
-    /// nil for all. Only nodes ask each other for several, with `tenant_ids`, which older nodes ignore.
+    /// nil for all. Only nodes ask each other for several, with `tenant_ids`.
     public private(set) var tenants: Set<String>?
     public private(set) var endpoint: String?
     public private(set) var agent: String?

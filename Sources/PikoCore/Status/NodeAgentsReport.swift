@@ -3,7 +3,7 @@
 
 public struct NodeAgentsReport: Sendable {
     public let node: String
-    /// A version tag, like an ETag, that changes whenever the node's tunnels change. Empty for older nodes.
+    /// A version tag, like an ETag, that changes whenever the node's tunnels change. Empty for a silent node.
     public var stamp = ""
     /// The node's agents; nil if they have not changed since the stamp in the query, or are unknown.
     public var agents: [FleetAgent]?

@@ -89,8 +89,6 @@ enum NameAvailability: Equatable, Sendable {
 /// Decides whether a token that a device presents comes from a clone, and whether the server must keep accepting it
 /// after it expires.
 struct DeviceTokenCloneCheck: Equatable, Sendable {
-    /// A device that can write to its disk replaces its token within this time.
-    private static let twoMonths: TimeAmount = .days(60)
     /// All agents on one machine renew their copies of a shared token within this time of each other.
     private static let day: TimeAmount = .days(1)
 
@@ -98,11 +96,10 @@ struct DeviceTokenCloneCheck: Equatable, Sendable {
     /// under the same device name.
     var madeAt: WallTime = .epoch
     var newest: WallTime = .epoch
-    var now: WallTime = .epoch
     /// Whether the newest token was used by the machine that presents this one.
     var isSameMachine = false
-    /// Whether the device reports that it cannot store a new token; nil for older agents, which do not report it.
-    var cannotWrite: Bool?
+    /// Whether the device reports that it cannot store a new token.
+    var cannotWrite: Bool = false
     /// Whether the table already marks the token as renewable after expiry, because its device cannot store a newer
     /// one.
     var isStillUsed = false
@@ -113,13 +110,7 @@ struct DeviceTokenCloneCheck: Equatable, Sendable {
     var isDuplicate: Bool { madeAt + Self.day < newest && !isSameMachine && !isStillUsed }
 
     /// Whether the device will still need this token after it expires.
-    var staysInUse: Bool {
-        guard !isDuplicate else { return false }
-        // Older agents do not report `cannotWrite`. Assume that such a device cannot write if this token is over two
-        // months old and the device has used a newer one before, which it must have lost. Age alone is not enough,
-        // because the device may just have been switched off, and accepting its expired token would also admit a clone.
-        return cannotWrite ?? (isStillUsed || madeAt < newest && madeAt + Self.twoMonths < now)
-    }
+    var staysInUse: Bool { cannotWrite && !isDuplicate }
 }
 
 /// A rename of a device, which takes effect at `time`.

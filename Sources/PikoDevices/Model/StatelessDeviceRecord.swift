@@ -9,8 +9,7 @@ struct StatelessDeviceRecord: Equatable, Sendable {
 
     /// The device's name, and a time at which it had that name. An operator may have renamed the device since then.
     var name: DeviceRename
-    /// Whether the device is known to have no storage. Older agents do not report whether they have storage, so each of
-    /// them gets an unconfirmed record.
+    /// Whether the device is known to have no storage. An agent that does not report it gets an unconfirmed record.
     var isConfirmed = false
     /// Digests of the tokens that the device has presented at its starts, oldest first.
     private(set) var credentials: [String] = []

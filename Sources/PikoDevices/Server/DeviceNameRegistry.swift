@@ -69,7 +69,7 @@ struct DeviceNameRegistry: Sendable {
         guard let name = agent.device else { return nil }
 
         var facts = NameAvailability.NameUsage()
-        facts.last = agent.sendsMachineID ? table.nameHolder(of: name) : nil
+        facts.last = agent.machineID == nil ? nil : table.nameHolder(of: name)
         facts.isNew =
             facts.last?.acquiredNameRecently(now: WallTime.now.rounded(.down), within: Self.timeToSpread) ?? false
         facts.isShared = !node.configuration.cluster.gossip.keys.isEmpty
@@ -86,7 +86,7 @@ struct DeviceNameRegistry: Sendable {
         facts.isServedElsewhere = node.isServedByPeer(asked, excluding: isOwn ? agent.visited : [])
         // Before renaming a device, count a tunnel on another node only if the table names another machine as the
         // holder. Otherwise that tunnel may be the device's own.
-        if renames, agent.sendsMachineID, facts.last?.machineID.isEmpty ?? true { facts.isServedElsewhere = false }
+        if renames, agent.machineID != nil, facts.last?.machineID.isEmpty ?? true { facts.isServedElsewhere = false }
 
         guard NameAvailability(of: agent.machineID ?? "", facts: facts) == .taken else { return nil }
         return NameConflict(agent: agent, endpoint: asked, address: here ?? facts.last?.address ?? "")
@@ -97,7 +97,7 @@ struct DeviceNameRegistry: Sendable {
         guard let bearer = agent.bearer, let name = agent.device else { return }
         confirmTokenStorageIfRebooted(of: name, at: agent.machineID)
 
-        guard let machineID = agent.ownMachineID else {
+        guard let machineID = agent.machineID else {
             // This agent sends no machine ID, and its address does not identify it behind a load balancer. So report
             // any use of a superseded token as a clone, except shortly after the device got the newer token.
             var renewal = makeCloneCheck(of: bearer, by: agent)
@@ -127,7 +127,6 @@ struct DeviceNameRegistry: Sendable {
             $0.add("name", name)
             $0.add("peer", peer.textWithPort)
             $0.add("other_peer", conflict.address)
-            if !conflict.agent.sendsMachineID { $0.add("hint", "a newer agent gets its own name") }
         }
     }
 
@@ -169,8 +168,8 @@ extension DeviceNameRegistry {
         let machine: String?
         /// The endpoint of a tunnel that a node has refused with 410.
         let refused: String?
-        /// Whether the device cannot store a new token; nil for older agents, which do not report it.
-        let cannotWrite: Bool?
+        /// Whether the device cannot store a new token.
+        let cannotWrite: Bool
         /// Whether the device has stored its secret or its current token, and so can store the next token too.
         let hasStorage: Bool
 
@@ -183,7 +182,7 @@ extension DeviceNameRegistry {
             secret = fields.secret
             machine = fields.hardware
             refused = fields.refusedEndpoint
-            cannotWrite = agent.sendsMachineID ? fields.isStored == false : nil
+            cannotWrite = fields.isStored == false
         }
     }
 
@@ -254,11 +253,10 @@ extension DeviceNameRegistry {
             lastHost: { table.newestToken(of: $0).map { Self.host(ofAddress: $0.address) } })
 
         issuer.recordedName = { table.statelessDeviceRecord(for: .secret($0, pattern: $1))?.name.name }
-        issuer.returning = request.agent.ownMachineID.flatMap(table.reservedName)?.name
+        issuer.returning = request.agent.machineID.flatMap(table.reservedName)?.name
         issuer.admitsBare = node.configuration.upstream.allowDevicesWithoutID
         issuer.signingSecret =
             node.clusterWideSigningSecret(of: tenant) ?? request.agent.bearer.flatMap(auth.verifyingSecret(of:))
-        issuer.usesFormerKey = node.agreement.hasOlderPeer || TokenMaker.hasFormerKey(request.token, of: issuer.secret)
         issuer.lag = node.agreement.lag
         issuer.tenant = request.agent.bearer?.tenant
         if case .stored(let epoch, _)? = issuer.tenant.map(node.tenantStatus) { issuer.epoch = epoch }
@@ -267,7 +265,7 @@ extension DeviceNameRegistry {
 
     private func recordEnrolment(_ assignment: DeviceTokenIssuer.NameAssignment, request: TokenRequest) {
         guard let name = assignment.enrolledAs else {
-            if let machineID = request.agent.ownMachineID { table.setReservedName(nil, forMachineID: machineID) }
+            if let machineID = request.agent.machineID { table.setReservedName(nil, forMachineID: machineID) }
             return
         }
 
@@ -281,7 +279,7 @@ extension DeviceNameRegistry {
             return
         }
 
-        let isConfirmed = request.cannotWrite == true || assignment.isBare || assignment.isRepeated
+        let isConfirmed = request.cannotWrite || assignment.isBare || assignment.isRepeated
         let first = DeviceRename(time: .epoch, name: name)
         recordCredential(.secret(secret, pattern: pattern), as: first, isConfirmed: isConfirmed, from: request)
     }
@@ -298,9 +296,8 @@ extension DeviceNameRegistry {
         var renewal = DeviceTokenCloneCheck()
         renewal.madeAt = bearer.madeAt
         renewal.newest = newest?.madeAt ?? .epoch
-        renewal.now = WallTime.now.rounded(.down)
 
-        if agent.sendsMachineID, let last, let machineID = agent.machineID, !last.machineID.isEmpty {
+        if let last, let machineID = agent.machineID, !last.machineID.isEmpty {
             renewal.isSameMachine = last.isSameMachine(as: machineID)
         } else {
             renewal.isSameMachine = newest.map { Self.host(ofAddress: $0.address) == host } ?? true
@@ -408,7 +405,7 @@ extension DeviceNameRegistry {
             if table.newestToken(of: name) == nil { return "no device of the name \(name) was here" }
         }
 
-        // Refuse the swap if a device has no machine ID. Its agent is too old to fetch a token with the new name.
+        // Refuse the swap if a device has no machine ID. Its agent, such as Go Piko, cannot get a new token.
         guard var first = table.nameHolder(of: one), var second = table.nameHolder(of: other), !first.machineID.isEmpty,
             !second.machineID.isEmpty
         else { return "one of both has an agent of an earlier version" }

@@ -46,7 +46,7 @@ struct DeviceTable: Sendable {
 
     private func tenantKey(for name: String) -> String { tenant.isEmpty ? name : "\(tenant)\n\(name)" }
 
-    /// Reads the tenant's entry for a name. Earlier versions write entries whose key has no tenant; such an entry is
+    /// Reads the tenant's entry for a name. Earlier versions stored entries whose key has no tenant; such an entry is
     /// returned unless the tenant's own entry is newer.
     private func readTenantEntry<Value>(_ kind: TableKind<Value>, name: String) -> TypedTableEntry<Value>? {
         let own = node.table[kind, tenantKey(for: name)]
@@ -61,11 +61,6 @@ struct DeviceTable: Sendable {
         throws(TableWriteError)
     {
         try reserveTenantQuota(kind, name: name)
-        // Older nodes read only keys without a tenant, so write that key too. Otherwise they would mistake a rebooted
-        // device for a clone.
-        if !tenant.isEmpty, node.agreement.hasOlderPeer {
-            try node.table.write(kind, named: name, value: value, end: end)
-        }
         try node.table.write(kind, named: tenantKey(for: name), value: value, end: end)
     }
 

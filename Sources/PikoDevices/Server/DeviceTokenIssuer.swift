@@ -58,9 +58,6 @@ struct DeviceTokenIssuer {
     var signingSecret: String?
     /// Time by which the slowest clock of the cluster is behind `now`.
     var lag: TimeAmount = .zero
-    /// Whether to derive the signing key from the secret in the way that earlier versions do. Nodes of those versions
-    /// would reject the token otherwise.
-    var usesFormerKey = false
     /// The tenant that the device's current token names. `epoch` is the generation of that tenant if it was added
     /// through the admin API.
     var tenant: String?
@@ -182,8 +179,7 @@ struct DeviceTokenIssuer {
             content.endpoints = []
         }
 
-        let former = usesFormerKey ? SecretText.legacyLossyKeyBytes(secret).map { SecretText.losslessText($0) } : nil
-        return TokenMaker.token(content, for: auth, secret: former ?? secret)
+        return TokenMaker.token(content, for: auth, secret: secret)
     }
 }
 

@@ -19,24 +19,19 @@ struct DeviceTunnelGuard: TunnelAdmissionHook {
             return .refuse(HandshakeRefusal(status: 410, text: "this device has a new name"))
         }
 
-        if agent.machineID != nil, !request.conflicts.isTolerated,
-            let conflict = registry.findNameConflict(of: agent, at: endpoint)
-        {
+        if agent.machineID != nil, let conflict = registry.findNameConflict(of: agent, at: endpoint) {
             if request.conflicts.waitsForConflictProbe(with: conflict.agent, at: conflict.endpoint) {
                 return .wait
             }
             registry.report(conflict, from: agent.client)
-            // An older agent cannot request a new name. Accept it, so that an operator can reach and upgrade it.
-            if agent.sendsMachineID {
-                return .refuse(HandshakeRefusal(status: 410, text: "another machine has the name of this device"))
-            }
-            request.conflicts.isTolerated = true
+            return .refuse(HandshakeRefusal(status: 410, text: "another machine has the name of this device"))
         }
 
         registry.recordNameHolder(of: agent, at: endpoint)
         // After a key rotation, refuse the tunnel with a 410 to make the agent renew its token. Only agents that send a
-        // machine ID react to that; older agents renew monthly.
-        guard agent.sendsMachineID, !request.isLane, node.allNodesSignWithNewerKey(than: bearer, tenant: agent.tenant),
+        // machine ID react to that.
+        guard agent.machineID != nil, !request.isLane,
+            node.allNodesSignWithNewerKey(than: bearer, tenant: agent.tenant),
             renewals.shouldForceRenewal(of: bearer.tokenID)
         else { return .accept }
         return .refuse(HandshakeRefusal(status: 410, text: "the token key was rotated: renew the token"))
@@ -51,7 +46,7 @@ struct DeviceTunnelGuard: TunnelAdmissionHook {
     func shouldKeepTunnel(of agent: AgentHandshake, to endpoint: String) -> Bool {
         guard let bearer = agent.bearer else { return true }
         return DeviceNameRegistry(node: node, tenant: agent.tenant).holdsName(
-            bearer, endpoint: endpoint, machineID: agent.ownMachineID)
+            bearer, endpoint: endpoint, machineID: agent.machineID)
     }
 
     func resolveRenamedBearer(for bearer: TokenIdentifiers, tenant: String) -> TokenIdentifiers {

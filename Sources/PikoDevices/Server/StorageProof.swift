@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// Tracks whether a device has stored its new token during a key rotation. An older agent without storage keeps a
+// Tracks whether a device has stored its new token during a key rotation. An agent without storage keeps a
 // renewed token only in memory, so the server needs the old secret again at that agent's next start. A device proves
 // that it has storage when it reboots and connects without enrolling again. Any thread.
 
@@ -8,7 +8,7 @@ import PikoCore
 import PikoTokens
 
 extension DeviceNameRegistry {
-    /// The placeholder for the machine ID of a 0.1.0 agent, which sends no id until it opens a tunnel.
+    /// The placeholder for the machine ID if the token request had none.
     private static let unknownMachineID = "?"
 
     /// Called when a device gets a token signed with `secret`. If the device may be unable to store that token, this
@@ -29,8 +29,7 @@ extension DeviceNameRegistry {
                 || sent.name != assignment.name && table.unconfirmedTokenMachineID(of: sent.name) != nil
         }
         if isUnproven {
-            table.setUnconfirmedTokenMachineID(
-                request.agent.ownMachineID ?? Self.unknownMachineID, of: assignment.name)
+            table.setUnconfirmedTokenMachineID(request.agent.machineID ?? Self.unknownMachineID, of: assignment.name)
         }
     }
 

@@ -87,7 +87,7 @@ extension DeviceNameRegistry {
     /// The expired token proves that the device owns the name, and the enrolment key will prove that it may connect.
     /// Returns whether all nodes know the reservation. Only then may the device get the 401 that makes it enrol.
     private func reserveNameForReenrolment(of bearer: TokenIdentifiers, agent: AgentHandshake, hasPeers: Bool) -> Bool {
-        guard let machineID = agent.ownMachineID else { return true }
+        guard let machineID = agent.machineID else { return true }
         if let expected = table.reservedName(forMachineID: machineID) {
             // Two agents with one token folder have the same machine ID, which can hold only one reservation. The
             // second agent therefore waits until the first has enrolled.

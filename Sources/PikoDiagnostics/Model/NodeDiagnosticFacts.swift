@@ -201,7 +201,7 @@ struct NodeDiagnosticFacts: Codable, Equatable, Sendable {
     var settings: SettingsFingerprints?
     /// The configuration sections in which the nodes differ, and since when.
     var differing: [String: WallTime]?
-    /// Whether the node has `notify.url`; nil for older versions.
+    /// Whether the node has `notify.url`.
     var notifies: Bool?
     /// The kinds of problems whose facts were truncated to fit into gossip.
     @DefaultEmpty var shortened: [String]

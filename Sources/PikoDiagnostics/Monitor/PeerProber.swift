@@ -169,7 +169,7 @@ final class PeerProber {
 
         let client = HTTPClient(request, on: host.loop) { [weak self] result in
             self?.requests["admin \(id)"] = nil
-            // The response of an older version has no node id.
+            // The response of Go Piko has no node id.
             guard let self, case .success(let reply) = result, let found = reply.fields["x-piko-node"] else { return }
             if reply.fields["x-piko-blocked"] == nil { blocked.remove(id) } else { recordBlockedLoop(of: id) }
             if found != expected {

@@ -21,7 +21,7 @@ import Synchronization
 
 /// Keeps the node's list of problems up to date.
 final class ProblemMonitor {
-    /// A peer that has published no facts for this long is assumed to run an older version.
+    /// A peer that has published no facts for this long is assumed to run Go Piko.
     private static let firstFactsTimeout: TimeAmount = .seconds(15)
     /// Time within which all nodes discard the failed requests of a resolved problem.
     private static let recoveryTime: TimeAmount = .seconds(5)
@@ -51,7 +51,7 @@ final class ProblemMonitor {
     private var lastMassOutage: (outage: MassOutage, at: Deadline)?
     private var dials = AgentFailureHistory()
     private var crashes = PeerCrashTracker()
-    /// Since when each active peer has published no facts. Older versions never do.
+    /// Since when each active peer has published no facts. Go Piko never does.
     private var withoutFacts: [String: WallTime] = [:]
     /// For each endpoint, the last time at which another problem explained its failed requests.
     private var explained: [String: WallTime] = [:]
@@ -67,9 +67,7 @@ final class ProblemMonitor {
         check = PeerProber(host: host, tls: node.peerTLS)
         notifier = WebhookAlertSender(host: host, node: node)
         tokens = ExpiringTokenScanner(node, on: loop)
-        check.answersProbes = { peer in
-            problems.facts(of: peer).map { !["0.1.", "0.2.", "0.3."].contains($0.version.prefix(4)) } ?? false
-        }
+        check.answersProbes = { problems.facts(of: $0) != nil }
     }
 
     func stop() {
@@ -238,7 +236,7 @@ final class ProblemMonitor {
         let missing = node.otherNodes.map(\.id).filter { node.clockOffset(of: $0) == nil }
         withoutFacts = Dictionary(uniqueKeysWithValues: missing.map { ($0, withoutFacts[$0] ?? now) })
         own.open = node.openNodes
-        // Report the peers that publish no facts, because such old versions do not support path routes either.
+        // Report the peers that publish no facts, because Go Piko does not support path routes either.
         if node.hasPathRoutes {
             own.older = withoutFacts.filter { now - $0.value > Self.firstFactsTimeout }.keys.sorted()
         }
@@ -249,10 +247,9 @@ final class ProblemMonitor {
 
     private func addAgentFacts(to own: inout NodeDiagnosticFacts, owners: [String: FairShareOwner]) {
         let directory = host.directory
-        let hasOlderPeers = directory.read { $0.hasOlderPeers }
         let start = own.time - RecurringFailure.window
         dials.addRecentFailures(to: &own, owners: owners, isRevoked: node.isRevokedOrTenantRemoved) { endpoint in
-            hasOlderPeers || directory.read { $0.hasLostAgentsRepeatedly(endpoint, since: start) }
+            directory.read { $0.hasLostAgentsRepeatedly(endpoint, since: start) }
         }
 
         // Just after this node's start, publish no count of zero, because the agents have not reconnected yet.

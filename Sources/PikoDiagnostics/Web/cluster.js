@@ -71,10 +71,7 @@ export async function askCluster(query) {
     else nodes.push({id, since, status: 'unreachable'});
   }
 
-  // An older node ignores the selection, so its warnings and its hour are those of all endpoints.
-  const isSelection = query.tenant_id || query.agent_id || query.endpoint_id;
-  const overviews = nodes.map((node) => node.overview).filter(Boolean)
-    .map((overview) => isSelection && !overview.connect ? {...overview, warnings: [], hour: null} : overview);
+  const overviews = nodes.map((node) => node.overview).filter(Boolean);
   const rows = overviews.flatMap((overview) => overview.endpoints);
   const endpoints = own.endpoints.map((row) => addUp(row, rows.filter((other) => other.endpoint_id === row.endpoint_id)));
   return {...own, nodes, overviews, endpoints, hour: addHours(overviews)};

@@ -23,7 +23,7 @@ const protocolColumn = {title: 'Protocol', className: 'wide', cell: protocols};
 const tenantColumn = {title: 'Tenant', className: 'wide text', cell: ({tenant_id: id}) => id && linkTo('tenants', id)};
 
 export function versions(names, isOutdated) {
-  return [list(names.map((name) => name || 'Piko 0.9')), isOutdated && make('small', {className: 'odd'}, ' outdated')];
+  return [list(names.map((name) => name || 'Go Piko')), isOutdated && make('small', {className: 'odd'}, ' outdated')];
 }
 
 // Tenants

@@ -115,9 +115,7 @@ function nodeTable({nodes, version}) {
   const sorted = nodes.toSorted((a, b) => hasLeft(a) - hasLeft(b) || Boolean(a.overview) - Boolean(b.overview));
   // A long list of nodes scrolls, so that the overview still fits on one screen.
   const content = make('div', nodes.length > 5 ? {className: 'scrolls', tabIndex: 0} : {}, table(columns, sorted, (node) => node.id));
-  // Older nodes report no count, so a cluster with one gets no total.
-  const counts = nodes.filter((node) => node.overview).map(({overview}) => overview.sessions);
-  const sessions = counts.includes(undefined) ? 0 : sum(counts);
+  const sessions = sum(nodes.filter((node) => node.overview).map(({overview}) => overview.sessions));
   return section('Nodes', content, make('small', {}, sessions > 0 && [link(href('sessions'), count(sessions, 'open TCP session')), ', '], summary));
 }
 

@@ -72,8 +72,7 @@ struct OAuthLoginState: Equatable, Sendable {
     let goal: PostLoginDestination
     /// Whether the provider must authenticate the user again, because the user has logged out before.
     let forcesPrompt: Bool
-    /// The scopes that were requested from the provider. The value is nil before the redirect to the provider, and if a
-    /// node of an older version has started the login.
+    /// The scopes that were requested from the provider. The value is nil before the redirect to the provider.
     var scopes: LoginScopes?
 
     init(id: String, browser: String, start: WallTime, goal: PostLoginDestination, forcesPrompt: Bool = false) {

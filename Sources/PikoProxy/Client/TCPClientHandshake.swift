@@ -22,7 +22,7 @@ package final class TCPClientHandshake: Sendable {
     package let ticket: ResumptionTicket?
     /// The public name of the agent's listener that holds the connection to resume; nil for a new connection.
     package let holder: ClusterListenerID?
-    /// How long ago the connection to resume was opened; nil from older forwards.
+    /// How long ago the connection to resume was opened; nil if the client does not send it.
     package let age: TimeAmount?
     /// Whether a forward, or the node of a UDP client, can use datagrams.
     package let takesDatagrams: Bool

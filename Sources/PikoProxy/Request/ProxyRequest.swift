@@ -13,7 +13,7 @@ package struct ProxyRequest: Sendable {
     package var traits = RequestTraits()
     /// The value of Origin, for error responses. Empty if there is none.
     private(set) var origin = ""
-    /// The value of `x-request-id`, passed on or created. Empty if an old node sent none.
+    /// The value of `x-request-id`, passed on or created. Empty if a node of Go Piko sent none.
     package var id = ""
 
     // Admission

@@ -67,19 +67,4 @@ import Testing
         #expect(cluster.run(until: 2_000, SimulatedCluster.isConverged) != nil)
         #expect(sent(cluster) - before < 500)
     }
-
-    @Test("gossip: a peer that answers joins but never pulls gets the state, once")
-    func olderPeer() {
-        let (own, older) = (GossipPeer(id: "own", address: "a:1"), GossipPeer(id: "older", address: "b:1"))
-        var gossip = Gossip(
-            GossipSettings(peer: own, proxyAddress: "p:1", adminAddress: "a:2"), random: SeededRandomGenerator(seed: 1),
-            now: 0)
-        for index in 0..<Self.endpoints { _ = gossip.handle(.listeners(endpoint: "e\(index)", 1), now: 0) }
-        let reply = GossipReply(from: older, nodes: []).bytes(toJoin: true)
-        for _ in 0..<20 {
-            gossip.join(older.address)
-            _ = gossip.handle(.joinReply(reply[...], from: older.address), now: 0)
-        }
-        #expect(gossip.counters.deltaEntriesOutbound == UInt64(gossip.own.entries.count))
-    }
 }

@@ -72,7 +72,7 @@ import Testing
     func selection() {
         var table = UpstreamTable()
         let ids = (1...3).map { TunnelID(loop: 0, session: $0) }
-        let marks = ["aaaaaaaa", "bbbbbbbb", "cccccccc"].compactMap { StickyAgentID($0) }
+        let marks = ["a", "b", "c"].compactMap { StickyAgentID(String(repeating: $0, count: 16)) }
         for (id, mark) in zip(ids, marks) { table.add(id, endpoint: "shop", agent: mark) }
         func selected(_ agents: [StickyAgentID] = [], excluding tried: [TunnelID] = []) -> Set<TunnelID> {
             var all: Set<TunnelID> = []
@@ -102,7 +102,7 @@ import Testing
             view.apply(.endpoint(id: id, endpoint: "shop", listeners: 1))
         }
         var random = SystemRandomNumberGenerator()
-        let mark = try #require(StickyAgentID("aaaaaaaa"))
+        let mark = try #require(StickyAgentID("aaaaaaaabbbbcccc"))
         func selected(_ agents: [StickyAgentID] = []) -> Set<String> {
             Set((0..<40).compactMap { _ in view.select(endpoint: "shop", preferring: agents, using: &random)?.id })
         }
@@ -150,7 +150,6 @@ import Testing
         for (id, mark) in zip(ids, [old, new, other]) { table.add(id, endpoint: "a", agent: mark) }
         #expect(selected([old]) == [ids[0]], "two services can have the same id")
         #expect(selected([old, other]) == [ids[2]], "the newest choice wins")
-        #expect(selected([try #require(StickyAgentID("cccccccccccc"))]) == [ids[2]], "the cookie of an older node")
         table.update(ids[0], to: .after(.health(.stopping)))
         #expect(selected([old]) == [ids[1]])
         table.remove(ids[1])

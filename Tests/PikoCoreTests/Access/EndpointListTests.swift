@@ -72,7 +72,7 @@ struct EndpointListTests {
 
     @Test("sticky: a forward keeps its agent, and forwards without one are spread over all")
     func affinity() {
-        let agents = ["agent001", "agent002", "agent003"].compactMap { StickyAgentID($0) }
+        let agents = (1...3).compactMap { StickyAgentID("agent00\($0)route00\($0)") }
         let marks = agents.map(EndpointGossipAttribute.agent) + [.unhealthy]
         var counts: [StickyAgentID?: Int] = [:]
         for seed in UInt64(0)..<300 {

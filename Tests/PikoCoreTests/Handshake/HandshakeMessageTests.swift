@@ -33,15 +33,15 @@ import Testing
         (sent.tenant, sent.listener, sent.process, sent.machineID) = ("acme", "1f", "2e", "m1")
         (sent.supports, sent.isExclusive, sent.isUnchecked) = ([.sharingNotices, .certificateNotices], true, true)
         (sent.stickyService, sent.allow, sent.visited, sent.connected) = ("s1", "a%40b", ["n1", "n2"], ["n3"])
-        (sent.serviceName, sent.lostTimeout, sent.resumption, sent.proxyProtocol) = (
-            "udp", .minutes(1), .returnsSoon, .v2
+        (sent.serviceName, sent.lostTimeout, sent.offersResumption, sent.proxyProtocol) = (
+            "udp", .minutes(1), true, .v2
         )
         (sent.wantsCallers, sent.offersChannel, sent.offersDatagrams, sent.offersHalfClose) = (true, true, true, true)
         (sent.lane, sent.lanes) = ("7", 3)
         let wire = lines(
             "tenant-id: acme", "datagrams: 1", "listener: 1f", "agent: 2e", "notes: 1", "certificate-notes: 1",
             "place: m1", "exclusive: 1", "sticky: s1", "allow: a%40b", "visited: n1,n2", "protocol: udp",
-            "lost-timeout: 60000", "resume: 2", "callers: 1", "channel: 1", "proxy-protocol: v2", "connected: n3",
+            "lost-timeout: 60000", "resume: 1", "callers: 1", "channel: 1", "proxy-protocol: v2", "connected: n3",
             "unchecked: 1", "lane: 7", "lanes: 3", "half-close: 1")
         #expect(sent.lines.text == wire)
         #expect(request(wire) == sent)
@@ -55,12 +55,12 @@ import Testing
         sent.ports = [HostPort(host: "", port: 22), HostPort(host: "a.test", port: 23)]
         (sent.missingCertificate, sent.otherAgent, sent.allow, sent.laneSecret) = (.randomName, "?", "1,ops", "0.1.2.3")
         (sent.sendsPreambles, sent.hasChannels, sent.namesCallers, sent.confirmsNetwork) = (true, true, true, true)
-        (sent.confirmsLane, sent.listener, sent.mark) = (true, "l1", StickyAgentID("abcdefgh"))
+        (sent.confirmsLane, sent.listener, sent.mark) = (true, "l1", StickyAgentID("abcdefghijklmnop"))
         let wire = lines(
             "node: n1", "nodes: 3", "half-close: 1", "health: 4", "hosts: a.test,b.test",
             "public-url: https://*.piko.test", "seen-as: 127.0.0.1:5", "ports: :22,a.test:23",
             "no-certificate: random-name", "shared: ?", "resume: 1", "channel: 1", "callers: 1", "protocol: network",
-            "allow: 1,ops", "lanes: 0.1.2.3", "lane: 1", "listener: l1", "mark: abcdefgh")
+            "allow: 1,ops", "lanes: 0.1.2.3", "lane: 1", "listener: l1", "mark: abcdefghijklmnop")
         #expect(sent.lines.text == wire)
         #expect(response(wire) == sent)
     }
@@ -68,11 +68,11 @@ import Testing
     @Test("handshake: values of other versions, and lists that a proxy has rewritten")
     func otherVersions() {
         #expect(request("X-Piko-Connected: one, two,three\r\n").connected == ["one", "two", "three"])
-        #expect(request(lines("resume: 1")).resumption == .supported)
-        #expect(request(lines("resume: 9")).resumption == .supported)
+        #expect(request(lines("resume: 1")).offersResumption)
+        #expect(request(lines("resume: 2")).offersResumption)
         #expect(request(lines("lanes: -1", "lost-timeout: soon", "proxy-protocol: v9")) == HandshakeRequest())
-        let older = response(lines("health: 1", "protocol: network"))
-        #expect(older.supports == .health && !older.confirmsNetwork)
+        #expect(!response(lines("protocol: network")).confirmsNetwork)
+        #expect([3, 4, 5].map { response(lines("health: \($0)")).supports } == [[], .reports, .reports])
         #expect(response(lines("shared: a b")).otherAgent == nil)
     }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The table of notices, against release 0.6.0 and against the manual.
+// The table of notices, against the released codes and against the manual.
 
 import Foundation
 import Testing
@@ -13,13 +13,7 @@ import Testing
         return Array(0..<3000) + (UInt32(1)...7).flatMap { prefix in payloads.map { prefix << 24 | $0 } }
     }
 
-    private func node(level: Int) -> PeerSupport {
-        var response = HandshakeResponse()
-        response.healthVersion = level == 0 ? nil : level
-        return response.supports
-    }
-
-    @Test func theCodesOfRelease060KeepTheirMeaning() {
+    @Test func releasedCodesKeepTheirMeaning() {
         let released: [UInt32: TunnelNotice] = [
             0: .goingAway, 2: .internalError, 16: .tooManyHere, 17: .shared, 18: .noCertificate, 19: .certificateLimit,
             20: .oldKey, 21: .tokenExpires, 32: .health(.healthy), 33: .health(.refuses), 34: .health(.isSilent),
@@ -48,7 +42,7 @@ import Testing
         #expect(!TunnelNotice(code: 31).isReport && TunnelNotice(code: 32).isReport && TunnelNotice(code: 41).isReport)
     }
 
-    @Test func theManualHasEachCodeWithItsLevelAndFallback() throws {
+    @Test func theManualHasEachCodeWithItsCondition() throws {
         let rows = try manualRows()
         for code in codes where code != 1 {
             let notice = TunnelNotice(code: code)
@@ -56,16 +50,13 @@ import Testing
             #expect(matches.isEmpty == (notice == .unknown(code)), "\(code)")
 
             for row in matches {
-                if let level = Int(row.cells[1]) {
-                    let fallback = UInt32(row.cells[3].prefix(while: \.isNumber))
+                if notice.isReport {
                     // An agent sends a lock only as a reply.
-                    for other in 0...5 where code >> 24 != 2 {
-                        let expected = other >= level ? code : other > 0 ? fallback : nil
-                        #expect(notice.adapted(to: node(level: other))?.code == expected, "\(code) at level \(other)")
-                    }
+                    #expect(notice.isSupported(by: .reports), "\(code)")
+                    #expect(notice.isSupported(by: []) == (code >> 24 == 2), "\(code)")
                 } else if let field = row.cells[1].firstMatch(of: /x-piko-[a-z-]+/) {
                     let supports = [PeerSupport.sharingNotices, .certificateNotices, .keyNotices, .renewal].filter {
-                        notice.adapted(to: $0) != nil
+                        notice.isSupported(by: $0)
                     }
                     var request = HandshakeRequest()
                     request.supports = PeerSupport(supports)

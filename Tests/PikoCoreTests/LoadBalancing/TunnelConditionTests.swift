@@ -46,11 +46,11 @@ import Testing
             #expect(UpstreamHealthTier(announcedBy: marks, target: Self.target) == tier, "\(text)")
         }
 
-        let agent = StickyAgentID("aaaaaaaa")
-        #expect(gossip([.after()], agent: agent) == "agent-aaaaaaaa")
+        let agent = StickyAgentID("aaaaaaaabbbbcccc")
+        #expect(gossip([.after()], agent: agent) == "agent-aaaaaaaabbbbcccc")
         #expect(gossip([.after(Self.refuses)], agent: agent) == "ill")
         let standby = gossip([.after(isStandby: true)], agent: agent)
-        #expect(standby == "agent-aaaaaaaa draining ill standby standby-aaaaaaaa")
+        #expect(standby == "agent-aaaaaaaabbbbcccc draining ill standby standby-aaaaaaaabbbbcccc")
     }
 
     @Test func furtherFailuresExtendTheAvoidanceWithoutANewAnnouncement() {

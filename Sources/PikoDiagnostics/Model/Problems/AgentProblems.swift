@@ -283,7 +283,7 @@ extension ClusterProblemList {
     private static func makeRefusalWarning(
         error: ReportedError, rows: [RefusalRow], quoting endpoints: [String], in nodes: [NodeDiagnosticFacts]
     ) -> Problem {
-        // Older nodes report only the error and no detailed reason, so leave those rows out.
+        // Leave out the rows that only repeat the error.
         let reasons = Set(rows.map(\.row.reason)).subtracting([error])
         let reason = reasons.count == 1 ? reasons[reasons.startIndex] : error
 

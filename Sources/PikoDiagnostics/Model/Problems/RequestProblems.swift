@@ -249,8 +249,7 @@ extension ClusterProblemList {
 
         return causes.firstIndex { problem in
             switch problem.kind {
-            // On older nodes, endpoints beyond `metrics.endpoints` share the empty name.
-            case .agentGone: origin == .noAgent && !isServed && (problem.isPartial || sum.endpoint.isEmpty)
+            case .agentGone: origin == .noAgent && !isServed && problem.isPartial
             case .nodeRestarts, .nodeSilent, .nodeUnresponsive, .portClosed:
                 problem.level == .critical && (origin == .peer || origin == .path && sum.failed > 0 && !sum.isTimeout)
             case .addressWrong: problem.level == .critical && (origin == .peer || origin == .noAgent && isServed)
