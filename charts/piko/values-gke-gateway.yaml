@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# For GKE's global external gateway and a release named piko, with piko 0.4.0 or later. Pass it after your
+# For GKE's global external gateway and a release named piko. Pass it after your
 # gateway's values. Helm replaces lists, so merge extraObjects with your own. Written from GKE's documentation; not run.
 gateway:
   timeouts: false

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Default values of the chart, with all names of the chart of Piko 0.9. See docs/use-cases/kubernetes.md.
+# Default values of the chart, with all names of the chart of Go Piko. See docs/use-cases/kubernetes.md.
 # RELEASE is the release name if that contains "piko". Otherwise it is the release name with "-piko" appended.
 
 # Number of nodes. With two or more, a rolling upgrade cuts only long-lived streams, after the grace period.
@@ -12,8 +12,7 @@ image:
   tag: ""
   # Such as sha256:…, instead of a tag.
   digest: ""
-  # The version of piko in the image, such as 0.2.0, if the tag is not that version. Nodes of 0.2.0 and later reload
-  # their configuration and secrets. Nodes of an older or unknown version read them only when they restart.
+  # No effect.
   version: ""
 imagePullSecrets: []
 
@@ -66,7 +65,7 @@ extraObjects: []
 insecure: false
 
 # The one secret (secret_file): all ports require tokens, and the nodes encrypt what they send to each other. Without it,
-# each port needs keys of its own: see `gossip` and `tokens`. Needs piko 0.3.0 or later.
+# each port needs keys of its own: see `gossip` and `tokens`.
 secret:
   # `helm install` generates the Secret RELEASE-secret. Upgrades, rollbacks and `helm uninstall` leave it as it is.
   create: false

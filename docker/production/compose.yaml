@@ -8,7 +8,7 @@ name: piko-production
 x-node: &node
   image: ${PIKO_IMAGE:-localhost/piko}
   command: server --config.path /etc/piko/server.yaml --config.expand-env --secret-file /run/secrets/secret
-  secrets: [secret, login_client_secret, proxy_keys, upstream_keys, admin_keys, gossip_keys]
+  secrets: [secret, login_client_secret]
   read_only: true
   cap_drop: [ALL]
   stop_grace_period: 70s  # longer than grace_period
@@ -27,10 +27,6 @@ x-settings: &settings
   LOGIN_ISSUER: ${LOGIN_ISSUER}
   LOGIN_CLIENT_ID: ${LOGIN_CLIENT_ID}
   LOGIN_CLIENT_SECRET_FILE: /run/secrets/login_client_secret
-  PROXY_KEYS_FILE: /run/secrets/proxy_keys
-  UPSTREAM_KEYS_FILE: /run/secrets/upstream_keys
-  ADMIN_KEYS_FILE: /run/secrets/admin_keys
-  GOSSIP_KEYS_FILE: /run/secrets/gossip_keys
 
 # Only the ingress is public. The admin port of each node is published on this host's loopback address.
 services:
@@ -75,9 +71,4 @@ volumes: {state-1: {}, state-2: {}, state-3: {}}
 secrets:
   certificate: {file: ./secrets/certificate.pem}
   login_client_secret: {file: ./secrets/login_client_secret}
-  # The defaults are for earlier installations, which have a key for each port. In a new one, these four are empty.
-  secret: {file: "${PIKO_SECRET:-./config/existing}"}
-  proxy_keys: {file: "${PIKO_EARLIER_KEYS:-./secrets/proxy_keys}"}
-  upstream_keys: {file: "${PIKO_EARLIER_KEYS:-./secrets/upstream_keys}"}
-  admin_keys: {file: "${PIKO_EARLIER_KEYS:-./secrets/admin_keys}"}
-  gossip_keys: {file: "${PIKO_EARLIER_KEYS:-./secrets/gossip_keys}"}
+  secret: {file: ./secrets/secret}

@@ -25,7 +25,8 @@ gossip.existingSecret: expected a secret, since the nodes get certificates for d
 {{- if and (include "piko.wantsDomain" .) (not (include "piko.domainError" .)) }}true{{ end }}
 {{- end }}
 
-{{- /* Whether the release may already have a load balancer that ignores the domain, as chart 0.2.0 did. */ -}}
+{{- /* Whether the release may already have a load balancer that ignores the domain. A render without the cluster, as
+by Argo CD, makes one. */ -}}
 {{- define "piko.mayIgnoreDomain" -}}
 {{- with lookup "v1" "Service" .Release.Namespace (include "piko.nameOf" (list . "lb")) }}
 {{- $names := list }}

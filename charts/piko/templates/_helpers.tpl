@@ -1,5 +1,5 @@
 {{- /* SPDX-License-Identifier: MIT */ -}}
-{{- /* Names, labels and the configuration. The names and selector labels are those of the chart of Piko 0.9, because
+{{- /* Names, labels and the configuration. The names and selector labels are those of the chart of Go Piko, because
 Kubernetes refuses to change them in an upgrade. */ -}}
 
 {{- define "piko.name" -}}
@@ -46,7 +46,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
 {{- /* The secret with separate gossip keys, or nothing.
-Only a first installation may create keys. The nodes of an older release, such as one of Piko 0.9, could not talk to
+Only a first installation may create keys. The nodes of an installed release, such as one of Go Piko, could not talk to
 nodes with keys while an upgrade replaces them. `helm template` must print the same every time; there, lookup finds
 nothing, not even objects that every cluster has. A user without access to kube-system has a namespace already. */ -}}
 {{- define "piko.gossipSecret" -}}
@@ -81,19 +81,12 @@ nothing, not even objects that every cluster has. A user without access to kube-
 {{- end }}
 {{- end }}
 
-{{- /* Whether the program is known to have --config.watch and NAME_FILE, as 0.2.0 and later do. Any other pinned tag may be
-0.1.0, so it gets what every version accepts: secrets in variables, and a restart for each change. */ -}}
-{{- define "piko.reloads" -}}
-{{- $version := .Values.image.version | default .Values.image.tag | default .Chart.AppVersion }}
-{{- if or (include "piko.secret" .) (eq $version .Chart.AppVersion) (regexMatch "^v?0\\.([2-9]|[1-9][0-9]+)\\.[0-9]" $version) }}true{{ end }}
-{{- end }}
-
 {{- /* The secrets that the nodes read as files, by the name of the file. */ -}}
 {{- define "piko.secretFiles" -}}
 {{- with include "piko.secret" . }}
 secret: {secret: {{ . }}, key: secret}
 {{- end }}
-{{- if include "piko.reloads" . }}{{ include "piko.secretVariables" . }}{{ end }}
+{{ include "piko.secretVariables" . }}
 {{- end }}
 
 {{- /* The secrets with token keys and gossip keys, by the name of their variable. */ -}}
@@ -184,7 +177,7 @@ cluster:
   domains: [{{ include "piko.domains" $ }}]
   {{- end }}
   {{- end }}
-  {{- /* Only with the secret: admin.hosts also restricts /metrics, which older releases serve under any name. */ -}}
+  {{- /* Only with the secret: admin.hosts also restricts /metrics, which a release without it serves under any name. */ -}}
   {{- if and (eq $port "admin") (include "piko.secret" $) }}
   hosts:
     {{- range list (include "piko.nameOf" (list $ "internal")) (include "piko.fullname" $) }}
@@ -235,7 +228,7 @@ grace_period: {{ max 1 (sub .Values.terminationGracePeriodSeconds 10) }}s
 {{- end }}
 {{- end }}
 
-{{- /* server.yaml. An older program inserts variables as text: quotes protect secrets with characters such as "#" from it,
+{{- /* server.yaml. Quotes keep a secret as it is, even if it looks like quoted YAML,
 and brackets make a list of several keys. */ -}}
 {{- define "piko.config" -}}
 {{- include "piko.check" . }}
@@ -270,8 +263,7 @@ file that has lost a section which protects something. */ -}}
 
 {{- /* Changes when the nodes need a restart. */ -}}
 {{- define "piko.checksum" -}}
-{{- $all := list (include "piko.config" .) .Values.gossip.keys .Values.tokens | toJson }}
-{{- ternary (include "piko.fixedConfig" .) $all (ne (include "piko.reloads" .) "") | sha256sum | trunc 40 }}
+{{- include "piko.fixedConfig" . | sha256sum | trunc 40 }}
 {{- end }}
 
 {{- /* A probe of the admin port, which may speak TLS: (list . probe). */ -}}

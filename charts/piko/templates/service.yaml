@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# The services of the nodes. The first has the name and ports of Piko 0.9; Kubernetes refuses to change its clusterIP.
+# The services of the nodes. The first has the name and ports of Go Piko; Kubernetes refuses to change its clusterIP.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# The nodes. selector and serviceName are as in Piko 0.9: Kubernetes refuses to change them.
+# The nodes. selector and serviceName are as in Go Piko: Kubernetes refuses to change them.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -91,9 +91,7 @@ spec:
             - --config.path
             - /config/server.yaml
             - --config.expand-env
-            {{- if include "piko.reloads" . }}
             - --config.watch
-            {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -101,13 +99,8 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             {{- range $name, $from := include "piko.secretVariables" . | fromYaml }}
-            {{- if include "piko.reloads" $ }}
             # Nodes read the file again when the secret changes.
             - {name: {{ $name }}_FILE, value: /piko-secrets/{{ $name }}}
-            {{- else }}
-            - name: {{ $name }}
-              valueFrom: {secretKeyRef: {name: {{ $from.secret }}, key: {{ $from.key }}}}
-            {{- end }}
             {{- end }}
             {{- if and .Values.insecure (not (contains "\"PIKO_INSECURE\"" (toJson .Values.extraEnv))) }}
             # A variable, because versions before 0.10.0 refuse the key.

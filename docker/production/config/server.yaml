@@ -11,26 +11,20 @@ login:
   client_id: $LOGIN_CLIENT_ID
   client_secret: $LOGIN_CLIENT_SECRET
 
-# compose.yaml sets secret_file, from which all keys derive. The *_KEYS variables are empty, except in earlier
-# installations.
+# compose.yaml sets secret_file, from which all keys derive.
 proxy:
   advertise_addr: ${NODE_ADDRESS}:8000
   public_url: https://*.${DOMAIN}
   domains: $DOMAIN
   trusted_proxies: $INGRESS
-  auth: {hmac_secret_keys: "${PROXY_KEYS:}"}
-upstream:
-  auth: {hmac_secret_keys: "${UPSTREAM_KEYS:}"}
 admin:
   advertise_addr: ${NODE_ADDRESS}:8002
   allow: ["group:operators"]
-  auth: {hmac_secret_keys: "${ADMIN_KEYS:}"}
 
 cluster:
   node_id: $NODE_ID
   join: [$NODE_1, $NODE_2, $NODE_3]
   gossip:
     advertise_addr: ${NODE_ADDRESS}:8003
-    keys: "${GOSSIP_KEYS:}"
 
 state_dir: $STATE_DIRECTORY
