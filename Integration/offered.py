@@ -1,17 +1,12 @@
 # SPDX-License-Identifier: MIT
-# What a release offers to users: flags, keys, metrics, routes, exit codes, error texts, alerts, chart values and the
-# library's API, one text for each. test_offered.py compares the list, offered.txt, with today's program. Sets of chart
-# values are in offered-values.yaml.
-#
-# Usage: Integration/offered.py PIKO COMMIT
-# Adds to the list what the program PIKO offers, and what the documentation and the library of the release COMMIT offer.
-# With - instead of PIKO, it reads the documentation and the library only.
+# What a release offers to users: commands, flags, keys, metrics, routes, error texts, alerts, chart values and the
+# library's API, one text for each. test_offered.py compares the previous release's manual with today's program. Sets of
+# chart values are in offered-values.yaml.
 
 import json
 import pathlib
 import re
 import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
@@ -20,37 +15,6 @@ from harness import keys_page
 from harness.ports import free_port
 
 ROOT = pathlib.Path(__file__).parent.parent
-LIST = pathlib.Path(__file__).with_name("offered.txt")
-# Until 0.6.0, the page of keys had a placeholder where it now lists the allowed words.
-WORD = re.compile(r"^(key .*): (?:where|which|http|transport|protocol|version|level|format)$")
-
-COMMANDS = [
-    "server", "agent http", "agent tcp", "agent tls", "agent start", "forward", "forward tcp", "forward start",
-    "bench http", "test cluster", "token", "login", "logout", "server status", "server revoke", "server status agents",
-    "server status upstream endpoints", "server status cluster nodes", "server status cluster node",
-    "server status gossip nodes", "server status gossip node", "server install", "agent install http",
-    "agent install tcp", "agent install tls", "forward install", "server uninstall", "agent uninstall",
-    "forward uninstall", "completion", "agent udp", "agent kubernetes", "agent status", "agent install udp",
-    "forward udp", "forward status", "forward list", "server status problems", "server tenant add",
-    "server tenant list", "server tenant remove", "server routes", "agent network", "agent install network",
-    "agent enable", "agent disable", "forward proxy", "server init", "server status secrets", "token agent",
-    "token client", "token admin", "agent install", "server tenant keep-tokens",
-]  # fmt: skip
-
-# What commands end with, without a server.
-ENDS = [
-    "", "--version", "--help", "version", "nonsense", "server --nonsense", "server --config.check",
-    "server --config.check --proxy.timeout soon", "server --config.path /nowhere", "agent http web 3000 --config.check",
-    "agent start", "agent http web 3000 --connect.once --connect.timeout 1s --connect.url http://127.0.0.1:1",
-    "forward 1 web --config.check",
-    "server status --server.url http://127.0.0.1:1", "token", "token --hmac-secret-key 0123456789abcdef",
-]  # fmt: skip
-
-ROUTES = [
-    "/health", "/ready", "/metrics", "/status/upstream/endpoints", "/status/upstream/agents", "/status/cluster/nodes",
-    "/status/cluster/nodes/local", "/status/gossip/nodes", "/status/overview", "/status/agents", "/revoked",
-    "/status/problems", "/status/fleet", "/status/routes", "/openapi.json",
-]  # fmt: skip
 
 CORE = "Sources/PikoCore/{}.swift"
 ERROR_CONSTANTS = [
@@ -66,21 +30,42 @@ def run(program, words):
     return subprocess.run(command, check=False, capture_output=True, text=True, timeout=30, stdin=subprocess.DEVNULL)
 
 
-def flags(program):
-    """The flags of all commands, each with what its value is."""
-    for command in COMMANDS:
-        help_page = run(program, f"{command} --help-all")
-        if help_page.returncode != 0:
-            continue
-        yield f"command {command}"
-        for flag, value in FLAG.findall(help_page.stdout):
-            yield f"flag {command} {flag} {value}".rstrip()
+def flags(program, words=()):
+    """All commands with their flags, each with what its value is. A flag also counts for the groups of its command."""
+    page = run(program, " ".join([*words, "--help-all"])).stdout
+    yield f"command {' '.join(words)}"
+    for flag, value in FLAG.findall(page):
+        yield from (f"flag {' '.join(words[:end])} {flag} {value}".rstrip() for end in range(1, len(words) + 1))
+    for line in page.partition("\nCommands:\n")[2].partition("\n\n")[0].splitlines():
+        yield from flags(program, (*words, line.split()[0]))
 
 
-def exits(program):
-    for words in ENDS:
-        unprivileged = words.replace("forward 1 ", f"forward {free_port()} ")
-        yield f"exit {run(program, unprivileged).returncode} piko {words}".rstrip()
+def described_flags(page):
+    """The commands and flags in docs/reference/command-line.md."""
+    yield from (f"command{words}" for words in re.findall(r"(?:`|^### )piko((?: [a-z][a-z-]*)+)(?=[ `]|$)", page, re.MULTILINE))
+    group = "server"  # the flags above the first section are those of all commands that read a file
+    for line in page.splitlines():
+        group = line.removeprefix("## piko ") if line.startswith("## piko ") else group
+        if row := re.match(r"\| `(?:-\w, )?(--[^`]+)` \| .*? \|(?: `(.*)` \|)?$", line):
+            yield from (f"flag {command} {row[1]}" for command in (row[2] or group).split("`, `"))
+
+
+def key_flags(page):
+    """The keys with a single value are flags too, except one secret."""
+    for key in keys_page.read(page):
+        if key.section in ("server", "agent", "forward") and key.value != "list" and key.path != "notify.url":
+            yield f"flag {key.section} --{key.path.replace('_', '-')}"
+
+
+def metrics(page):
+    yield from (f"metric {name} {kind}" for name, kind in re.findall(r"^\| `(\w+)` \| (\w+) \|", page, re.MULTILINE))
+
+
+def described_routes(page):
+    """The pages of the admin port. One needs SSO."""
+    cells = re.findall(r"^\| (`(?:GET )?/[^|]*) \|", page, re.MULTILINE)
+    paths = re.findall(r"`(?:GET )?(/[a-z./-]*)`", " ".join(cells))
+    return {f"route {path}" for path in paths if path != "/login"}
 
 
 def keys(page):
@@ -90,11 +75,10 @@ def keys(page):
         yield from (f"key {key.section} {key.path} = {word}" for word in re.findall(r"`(\w+)`", key.value))
 
 
-def deployment(read):
-    """The names of alerts and of chart values. `read` returns a file of the repository, or nothing."""
-    yield from (f"alert {name}" for name in re.findall(r"- alert: (\w+)", read("monitoring/alerts.yaml")))
+def chart_values(read):
+    """`read` returns a file of the repository."""
     for chart in ("piko", "piko-agent"):
-        schema = json.loads(read(f"charts/{chart}/values.schema.json") or "{}")
+        schema = json.loads(read(f"charts/{chart}/values.schema.json"))
         yield from (f"value {chart} {path}" for path in value_paths(schema, schema.get("definitions")))
 
 
@@ -116,8 +100,8 @@ def value_paths(schema, definitions):
         yield from (f"{name}.{path}" for path in value_paths(inner, definitions))
 
 
-def pages(program):
-    """The metrics and routes of a node that has just started."""
+def served(program, routes):
+    """Those of the routes that a node serves."""
     ports = {name: free_port() for name in ("proxy", "upstream", "admin", "cluster.gossip")}
     words = [f"--{name}.bind-addr=127.0.0.1:{port}" for name, port in ports.items()]
     node = subprocess.Popen([program, "server", *words], stderr=subprocess.DEVNULL)
@@ -129,14 +113,14 @@ def pages(program):
                 break
             except OSError:
                 time.sleep(0.1)
-        for route in ROUTES:
+        for route in routes:
             try:
-                urllib.request.urlopen(url + route, timeout=5)
-                yield f"route {route}"
+                urllib.request.urlopen(url + route.removeprefix("route "), timeout=5).close()
             except urllib.error.HTTPError as error:
                 error.close()
-        text = urllib.request.urlopen(f"{url}/metrics", timeout=5).read().decode()
-        yield from (f"metric {name} {kind}" for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
+                if error.code == 404:
+                    continue
+            yield route
     finally:
         node.terminate()
         node.wait(20)
@@ -165,39 +149,36 @@ def declaration(text):
     return " ".join(text.split())
 
 
-def now(program):
-    """What a program offers, and the pages and the library of this folder."""
-    modules = [ROOT / "Sources" / name for name in ("Piko", "PikoTesting")]
-    library = [path.read_text() for module in modules for path in module.glob("*.swift")]
-    page = (ROOT / "docs/reference/configuration.md").read_text()
-    files = [text for kind in (deployment, errors) for text in kind(lambda name: (ROOT / name).read_text())]
-    return {*flags(program), *exits(program), *pages(program), *keys(page), *declarations(library), *files}
+def described(read):
+    """What the generated pages, the charts and the sources show."""
+    pages = keys(read("docs/reference/configuration.md")), metrics(read("docs/reference/metrics.md"))
+    return {text for texts in (*pages, chart_values(read), errors(read)) for text in texts}
 
 
-def then(program, commit):
-    """The same for a release."""
+def now(program, routes):
+    """What a program and this folder offer."""
+
+    def read(name):
+        return (ROOT / name).read_text()
+
+    library = [path.read_text() for name in ("Piko", "PikoTesting") for path in (ROOT / "Sources" / name).glob("*.swift")]
+    alerts = {f"alert {name}" for name in re.findall(r"- alert: (\w+)", read("monitoring/alerts.yaml"))}
+    given = set(flags(program))
+    bare = {re.sub(r" [A-Z]+$", "", text) for text in given}
+    return {*described(read), *declarations(library), *alerts, *given, *bare, *served(program, routes)}
+
+
+def then(commit):
+    """What a release has offered."""
 
     def git(*words):
         return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True, check=True).stdout
 
+    def read(name):
+        return git("show", f"{commit}:{name}")
+
     names = git("ls-tree", "-r", "--name-only", commit, "Sources/Piko", "Sources/PikoTesting").split()
-    library = [git("show", f"{commit}:{name}") for name in names if name.endswith(".swift")]
-    [page] = git("ls-tree", "--name-only", commit, "docs/configuration.md", "docs/reference/configuration.md").split()
-    known = {*keys(git("show", f"{commit}:{page}")), *declarations(library)}
-    for kind in (deployment, errors):
-        known |= {*kind(lambda name: git("ls-tree", commit, name) and git("show", f"{commit}:{name}"))}
-    return known if program == "-" else known | {*flags(program), *exits(program), *pages(program)}
-
-
-def recorded():
-    """The texts of the list, each with the commit of the first release that had it."""
-    lines = [line for line in LIST.read_text().splitlines() if line and not line.startswith("#")]
-    return {WORD.sub(r"\1: word", text): commit for commit, text in (line.split(" ", 1) for line in lines)}
-
-
-if __name__ == "__main__":
-    program, commit = sys.argv[1:]
-    known = recorded()
-    known.update((text, commit) for text in then(program, commit) if text not in known)
-    head = [line for line in LIST.read_text().splitlines() if line.startswith("#")]
-    LIST.write_text("\n".join(head + [f"{commit} {text}" for text, commit in sorted(known.items())]) + "\n")
+    library = [read(name) for name in names if name.endswith(".swift")]
+    alerts = {f"alert {name}" for name in re.findall(r"\bPiko[A-Z]\w+", read("docs/operations/monitoring.md"))}
+    commands = {*described_flags(read("docs/reference/command-line.md")), *key_flags(read("docs/reference/configuration.md"))}
+    return {*described(read), *declarations(library), *alerts, *commands, *described_routes(read("docs/reference/admin-api.md"))}

@@ -30,7 +30,6 @@ SMALL, LARGE, JOINED = (int(size * float(os.environ.get("PIKO_SCALE", "1"))) for
 SPAN, REACTION = 15, 6
 # The limit of a ratio that should be 1. Larger counts have more digits, and gossip is random.
 SAME = 1.25
-# Version 0.3.0 needed twenty times as many milliseconds for 20,000 agents.
 MAX_CPU_OF_PAGES = {"a page of 50 agents": 110, "the dashboard": 65}
 
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 # A device keeps its name: through wrong keys and clocks of nodes, lost files, rollbacks, and tokens of other tenants.
-# Also what devices with the agents of earlier versions need from a server.
+# Also what agents without a machine id, such as Go Piko, need from a server.
 
 import os
 import shutil
@@ -54,8 +54,7 @@ def test_a_first_node_that_has_not_found_its_peers_does_not_tell_a_device_to_enr
         assert (first.ask(held, place="a")[0], single.ask(held, place="a")[0]) == (status, 401)
 
 
-def test_a_device_keeps_the_key_that_earlier_versions_made_of_a_raw_secret(piko):
-    """Their nodes refuse any other token, after a rollback too, and accept a second enrolment."""
+def test_a_key_that_was_signed_with_the_weak_reading_of_a_raw_secret_gets_a_token_with_the_whole_secret(piko):
     raw = bytes(range(65, 85)) + b"\xff\xfe\x80" * 4
     former = raw.decode(errors="replace")
     server = Server(piko, "node", upstream={})
@@ -64,13 +63,13 @@ def test_a_device_keeps_the_key_that_earlier_versions_made_of_a_raw_secret(piko)
     for secret in (former, raw):
         own = server.ask(device_key(secret), device=SECRET, place="a")[1]["token"]
         renewed = server.ask(own, place="a")[1]["token"]
-        assert is_signed(own, secret) and is_signed(renewed, secret)
+        assert is_signed(own, raw) and is_signed(renewed, raw)
     line = server.node.wait_line(lambda line: line["msg"] == "secret is not text")
     assert "upstream.auth.hmac_secret_key" in line["error"] and "rotate" in line["error"]
 
 
 def test_an_agent_keeps_its_token_when_a_node_refuses_it(piko, service):
-    """Nodes of earlier versions send a 401 whatever their peers would do."""
+    """A node of Go Piko sends a 401 whatever their peers would do."""
     server = Server(piko, "node")
     device = Device(piko, "device", device_key(), service.addr).start(server.node.upstream_url)
     device.connected()
@@ -205,7 +204,7 @@ def test_a_setting_admits_read_only_devices_of_0_1_0_and_the_list_of_problems_na
     assert server.ask(key, device="i" * 64, machine="i" * 64)[1]["name"] != own["name"]
 
 
-@pytest.mark.parametrize("fields", [{}, {"agent": "2"}], ids=["no headers", "agent of 0.1.0"])
+@pytest.mark.parametrize("fields", [{}, {"agent": "2"}], ids=["no headers", "no machine id"])
 def test_a_replaced_token_is_reported_without_a_place_too(piko, tmp_path, fields):
     clock = Clock(tmp_path)
     server = Server(piko, "node", env=clock.env)

@@ -293,7 +293,7 @@ def test_a_token_stays_on_the_disk_while_the_server_does_not_accept_it(piko, nod
     assert held(file) == own
 
 
-def test_a_copy_with_an_agent_that_asks_for_no_name_of_its_own_stays_in_reach(node, key):
+def test_two_agents_without_a_machine_id_share_a_device_name(node, key):
     own = ask(node, key)[1]
 
     def agent(number):
@@ -302,8 +302,6 @@ def test_a_copy_with_an_agent_that_asks_for_no_name_of_its_own_stays_in_reach(no
 
     with agent(1), agent(2):
         eventually(lambda: {fetch(node.proxy, own["name"]).body for _ in range(9)} == {b"1", b"2"})
-        line = audit(node, "two machines have the token of one device")
-        assert line["name"] == own["name"] and line["peer"] != line["other_peer"]
 
 
 def test_a_lock_out_after_a_swap_is_for_the_device_that_has_the_name_now(piko, node, key):

@@ -103,7 +103,7 @@ def test_a_device_renews_its_token_only_when_all_nodes_have_the_new_key(piko):
     assert is_signed(first.ask(old, place="a")[1]["token"], OLD)
     second.configure(upstream=signed_with(NEW, OLD))
     eventually(lambda: first.dial(old, place="a") == 410)
-    assert first.dial(old) == 101, "an agent of 0.1.0 would not react to the refusal"
+    assert first.dial(old) == 101, "an agent without a machine id would not react to the refusal"
     new = first.ask(old, place="a", taken=NAME)[1]
     assert new["name"] == NAME and is_signed(new["token"], NEW)
 
@@ -171,15 +171,14 @@ def test_exactly_the_recorded_devices_outlive_the_old_key_until_they_are_revoked
         assert server.ask(key, device=SECRET)[1]["name"] == name
 
 
-@pytest.mark.parametrize("field", ["place", "agent"], ids=["agent with a place", "agent of 0.1.0"])
-def test_a_device_that_may_have_renewed_in_memory_needs_the_old_key_until_it_shows_storage(piko, field):
+def test_a_device_that_may_have_renewed_in_memory_needs_the_old_key_until_it_shows_storage(piko):
     server = Server(piko, "node", upstream=signed_with(NEW, OLD))
-    new = server.ask(device_token(NAME), **({"place": "boot-1"} if field == "place" else {}))[1]["token"]
+    new = server.ask(device_token(NAME), place="boot-1")[1]["token"]
     for endpoint in (NAME, f"{NAME}-ssh"):
-        assert server.dial(new, endpoint, **{field: "boot-1"}) == 101
+        assert server.dial(new, endpoint, place="boot-1") == 101
     eventually(lambda: len(server.page("/status/agents")) == 2)
     assert server.old_keys == {NAME}
-    eventually(lambda: server.dial(new, **{field: "boot-2"}) == 101)
+    eventually(lambda: server.dial(new, place="boot-2") == 101)
     assert not server.old_keys
 
 
@@ -197,17 +196,6 @@ def test_a_device_that_has_renewed_in_memory_is_recorded_at_its_next_start(piko)
     assert server.old_keys == {own["name"]}
     eventually(lambda: server.ask(key, device=SECRET, place="boot-2")[1]["name"] == own["name"])
     assert [(row.get("old_key"), row.get("recorded")) for row in server.page("/status/agents")] == [(None, True)]
-
-
-def test_a_token_that_an_agent_of_0_1_0_has_renewed_does_not_outlive_the_old_key(piko):
-    server = Server(piko, "node", cluster={})
-    replaced, read_only = device_token(NAME, age=30), device_token("device-kmnpqrstuv", age=70)
-    for held in (replaced, read_only, read_only):
-        assert server.dial(server.ask(held)[1]["token"]) == 101
-        eventually(lambda: len(server.page("/status/agents")) == 1 + (held == read_only))  # noqa: B023
-    server.configure(upstream=signed_with(NEW))
-    eventually(lambda: server.dial(token({}, OLD), "web") == 401)
-    assert (server.ask(replaced, place="thief")[0], server.ask(read_only)[0]) == (401, 200)
 
 
 @pytest.mark.parametrize("has_state", [True, False], ids=["state_dir", "no state_dir"])

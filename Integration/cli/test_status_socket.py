@@ -15,7 +15,6 @@ import tempfile
 import types
 
 import pytest
-from harness import builds
 from harness.customer import Customer, is_served, mirror, session, unique
 from harness.process import PikoProcess, Process
 from harness.usage import eventually
@@ -256,7 +255,7 @@ def test_a_stopped_agent_is_unhealthy_and_applies_disable_when_it_continues(piko
     ],
 )
 def test_disable_reports_no_success_for_an_agent_without_a_socket(piko, customer, listener, by_file, written):
-    """A shell with the name and the command line of an agent simulates an older version."""
+    """A shell with the name and the command line of an agent simulates one that does not respond."""
     folder = customer.file.parent
     customer.write([{**customer.listeners[0], "endpoint_id": listener}])
     (folder / "piko-old").symlink_to(shutil.which("sh"))
@@ -272,23 +271,6 @@ def test_disable_reports_no_success_for_an_agent_without_a_socket(piko, customer
     assert code == 1 and f"the agent with process id {older.pid} " in text
     lines = customer.switch.read_text().splitlines() if customer.switch.exists() else []
     assert [line for line in lines if line.endswith(" disabled")] == [f"{name} disabled" for name in written]
-
-
-@pytest.mark.long
-@pytest.mark.builds
-@pytest.mark.timeout(2400)
-def test_an_older_agent_follows_disable_but_confirms_nothing(piko, node, customer, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setenv("PIKO_AGENT_BIN", builds.earlier())
-        agent = customer.start(node, user=OWNER).agent
-    forward = piko.forward(node, customer.name)
-    assert "no agent of this user is running" in run(piko, "agent", "status")[1]
-    with session(forward.addr) as wire:
-        code, text = run(piko, "agent", "disable", customer.name)
-        assert code == 1 and f"{agent.pid} cannot confirm the change" in text
-        assert wire.ends() == "reset"
-    assert run(piko, "agent", "enable", customer.name)[0] == 1
-    eventually(lambda: is_served(forward.addr))
 
 
 @pytest.mark.linux("the socket has an abstract name")

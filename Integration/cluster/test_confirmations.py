@@ -10,7 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 
 import pytest
-from harness import builds, older
 from harness.customer import Customer, is_served, mirror, unique
 from harness.fleet import Device, Server, device_key
 from harness.tenants import Backend
@@ -91,23 +90,6 @@ def test_every_node_serves_an_agent_10_ms_after_it_has_connected(piko, service, 
             forward.stop()
             agent.stop()
     assert not failed
-
-
-@pytest.mark.long
-@pytest.mark.builds
-@pytest.mark.timeout(3600)
-def test_nodes_of_0_6_0_ignore_announcements_and_confirm_changes(piko, service):
-    program, flags = builds.release_0_6_0(), [*KEYS, "--upstream.auth.hmac-secret-key", "a" * 32]
-    new = Server(piko, "new")
-    old = older.start(piko, program, "--cluster.join", new.node.gossip, *flags)
-    eventually(lambda: old.ready)
-    backend = Backend(new.node)
-    for number in range(30):
-        status, answer = backend.ask("PUT", f"/tenants/t{number}")
-        assert (status, answer["silent"]) == (200, [])
-        with new.tunnel(answer["token"], f"t{number}-web"):
-            eventually(lambda number=number: fetch(old.proxy, f"t{number}-web").body == b"hello")
-    assert not [line for line in old.lines() if line["subsystem"] == "gossip" and line["level"] != "info"]
 
 
 def test_a_switch_and_a_reload_need_no_gossip_round(piko, service):

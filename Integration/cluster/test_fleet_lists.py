@@ -10,14 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
 import pytest
-from harness.builds import (
-    release_0_3_0,
-    release_0_4_0,
-    release_0_5_0,
-    release_0_6_0,
-    release_0_7_0,
-    release_0_8_0,
-)
+from harness.builds import previous_release
 from harness.piko import binary
 from harness.scale import (
     ADMIN,
@@ -201,8 +194,7 @@ def test_offline_agents_are_not_gossiped_again_and_outlive_all_nodes(tmp_path):
 @pytest.mark.long
 @pytest.mark.builds
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("release", [release_0_3_0, release_0_4_0, release_0_5_0, release_0_6_0, release_0_7_0, release_0_8_0])
-def test_an_upgrade_and_its_rollback_lose_no_request_and_keep_lists_and_events_right(tmp_path, release):
+def test_an_upgrade_and_its_rollback_lose_no_request_and_keep_lists_and_events_right(tmp_path):
     def replay(events):
         agents, states = set(), {}
         for name, data in list(events):
@@ -226,7 +218,7 @@ def test_an_upgrade_and_its_rollback_lose_no_request_and_keep_lists_and_events_r
         wait_for("the causes", lambda: all(outages(each) == broken(range(online, 30)) for each in cluster.nodes), 30)
         assert [listed(each) for each in cluster.nodes] == [fleet(online, 30)] * 3
 
-    old = release()
+    old = previous_release()
     with ScaleCluster(old, tmp_path, 3) as cluster:
         cluster.connect(30)
         with cluster.traffic(range(20)):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# A real node of Piko 0.9, or of the first version of this program, in a cluster with `access`. It knows no rules, so
+# A real node of Go Piko in a cluster with `access`. It knows no rules, so
 # the others name it until it is upgraded.
 
 import json
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(180), pytest.mark.plain(WHY)
 
 @pytest.fixture
 def program():
-    return older.original() or pytest.skip("PIKO_ORIGINAL names no program of Piko 0.9")
+    return older.original() or pytest.skip("PIKO_ORIGINAL names no program of Go Piko")
 
 
 def test_older_nodes_are_named_until_they_leave_and_the_others_check_their_requests(piko, service, tmp_path, program):

@@ -4,14 +4,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness.builds import (
-    release_0_3_0,
-    release_0_4_0,
-    release_0_5_0,
-    release_0_6_0,
-    release_0_7_0,
-    release_0_8_0,
-)
+from harness.builds import previous_release
 from harness.piko import binary
 from harness.scale import ADMIN, GOSSIP, PROXY, ScaleCluster, request, run, wait_for
 from harness.stand_ins import endpoint, sign
@@ -30,12 +23,7 @@ def get(node, caller, agent=0):
 BUILDS = [pytest.mark.long, pytest.mark.builds, pytest.mark.timeout(1800)]
 PEERS = [
     pytest.param(binary, marks=pytest.mark.slow),
-    pytest.param(release_0_3_0, marks=BUILDS),
-    pytest.param(release_0_4_0, marks=BUILDS),
-    pytest.param(release_0_5_0, marks=BUILDS),
-    pytest.param(release_0_6_0, marks=BUILDS),
-    pytest.param(release_0_7_0, marks=BUILDS),
-    pytest.param(release_0_8_0, marks=BUILDS),
+    pytest.param(previous_release, marks=BUILDS),
 ]
 
 

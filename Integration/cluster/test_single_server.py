@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: MIT
 # A single server under the unit of the package. systemd keeps its listening sockets, and one process runs at a time.
 
-import fcntl
 import json
 import re
 import shlex
-import signal
 import socket
 import subprocess
 import threading
@@ -24,14 +22,6 @@ from peer.wire import Ended, address
 from .reference.daemons import UNITS, Daemon, Systemd
 
 pytestmark = [pytest.mark.plain("the test writes the file"), pytest.mark.tokenless("the test writes the file")]
-
-# What differs in the unit of the release before the file descriptor store.
-EARLIER_UNIT = """
-Environment=PIKO_GUARD=1
-ExecStop=kill -URG $MAINPID
-RestartSec=2
-TimeoutStopSec=75
-"""
 
 
 class Server(Daemon):
@@ -60,8 +50,8 @@ class Server(Daemon):
 
 
 @pytest.fixture
-def server(piko, request):
-    supervisor = Systemd("server", getattr(request, "param", None))
+def server(piko):
+    supervisor = Systemd("server")
     server = Server(piko, supervisor)
     yield server
     supervisor.close()
@@ -200,22 +190,6 @@ def test_each_confirmed_revocation_outlives_the_restart(server):
         operator.join()
     for name in confirmed:
         assert fetch(server.addresses["proxy"], "shop", headers=[bearer(token({"sub": name}))]).status == 401, name
-
-
-@pytest.mark.parametrize("server", [EARLIER_UNIT], indirect=True, ids=["earlier"])
-def test_an_earlier_unit_starts_and_restarts_the_server(server):
-    """That unit starts it while the process of the earlier release still has `state_dir`."""
-    server.state.mkdir()
-    with open(server.state / "lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        server.launch()
-        with pytest.raises(subprocess.TimeoutExpired):
-            server.process.child.wait(0.5)
-    assert server.supervisor.has_started(server.process)
-    server.process.signal(signal.SIGURG)
-    assert server.process.ready
-    server.restart()
-    assert server.failed_starts == 0 and server.process.ready
 
 
 FILES = {

@@ -12,7 +12,6 @@ import time
 import types
 
 import pytest
-from harness import builds, older
 from harness.customer import Customer
 from harness.piko import Piko, listening
 from harness.ports import free_port
@@ -218,37 +217,6 @@ def test_an_agent_warns_if_its_node_does_not_know_standby(tmp_path, service):
         stack.callback(piko.stop)
         agent = piko.agent("http", f"http://{server.addr}", "web", service.addr, "--standby", "--grace-period", "1s")
         assert agent.wait_line(lambda line: "does not support standby" in line["msg"])["level"] == "warn"
-
-
-@pytest.mark.long
-@pytest.mark.builds
-@pytest.mark.timeout(2400)
-@pytest.mark.plain("the older program gets its own flags")
-@pytest.mark.tokenless("the older program gets its own flags")
-@pytest.mark.parametrize("mode", ["local", "cluster"])
-def test_nodes_agents_and_forwards_of_0_5_0_prefer_the_primary(piko, mode):
-    program, flags = builds.release_0_5_0(), ["--proxy.load-balancing", mode]
-    new = piko.server(*flags)
-    home, empty = (older.start(piko, program, "--cluster.join", new.gossip, *flags) for _ in range(2))
-    eventually(lambda: new.active == home.active == empty.active == 3)
-
-    def answers():
-        return {fetch(addr, "web", "/", method, body=b"").body for addr in addrs for method in ("GET", "POST") * 10}
-
-    with Patient("primary") as primary, Patient("standby") as standby:
-        piko.agent("tcp", new, "web", standby.addr, "--standby")
-        eventually(lambda: fetch(empty.proxy, "web").body == b"standby")
-        forwards = [piko.forward(node, "web", prefix=older.prefix(program)) for node in (new, empty)]
-        addrs = [node.proxy for node in (new, home, empty)] + [forward.addr for forward in forwards]
-        eventually(lambda: answers() == {b"standby"})
-        for _ in range(2):
-            agent = piko.agent("tcp", home, "web", primary.addr, prefix=older.prefix(program))
-            eventually(lambda: answers() == {b"primary"})
-            assert all(answers() == {b"primary"} for _ in range(3))
-            assert [row["state"] for row in json.loads(empty.ask("/status/endpoints").body)] == ["online"]
-            agent.stop()
-            assert answers() == {b"standby"}
-        assert [row["state"] for row in json.loads(empty.ask("/status/endpoints").body)] == ["online"]
 
 
 def test_a_standby_cannot_be_exclusive(piko):

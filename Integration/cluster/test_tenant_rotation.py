@@ -71,7 +71,7 @@ def test_200_tenants_keep_their_tokens_through_two_rotations_and_a_restart(piko,
 
         eventually(lambda: counts() >= collections.Counter(endpoints * 2), 120, "two tunnels of each agent")
 
-    earlier = older.prefix(builds.release_0_3_0())
+    earlier = older.prefix(builds.previous_release())
     servers = [PrivateServer(piko, "one", SECRETS[0], grace_period="30s")]
     backend = Backend(servers[0].node, servers[0].token("admin"))
     held = {name: backend.add(name) for name in (f"t{number}" for number in range(200))}
@@ -107,15 +107,3 @@ def test_200_tenants_keep_their_tokens_through_two_rotations_and_a_restart(piko,
         for server, secret in itertools.product(servers, SECRETS):
             assert server.accepts(token(claims, derived(secret, "upstream"))) == ["upstream"] * (secret == SECRETS[2])
         list(pool.map(lambda agent: agent.stop(), agents.values()))
-
-
-def test_a_node_of_0_3_0_serves_tenants_but_prevents_keeping(piko, service, monkeypatch):
-    new = PrivateServer(piko, "one", *SECRETS)
-    held = new.run("server", "tenant", "add", "acme")
-    with monkeypatch.context() as patch:
-        patch.setenv("PIKO_SERVER_BIN", builds.release_0_3_0())
-        old = PrivateServer(piko, "two", *SECRETS, join=new)
-    old.agent("http", "acme", service.addr, held)
-    eventually(lambda: Client([new]).get("acme") == 200)
-    status, answer = Backend(new.node, new.token("admin")).ask("PUT", "/kept-tokens")
-    assert status == 409 and "would refuse kept tokens" in answer["error"]

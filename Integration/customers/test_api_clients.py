@@ -11,17 +11,8 @@ import sys
 
 import jsonschema_rs
 import pytest
-from harness.builds import (
-    RELEASE_0_3_0,
-    RELEASE_0_4_0,
-    RELEASE_0_5_0,
-    RELEASE_0_6_0,
-    RELEASE_0_7_0,
-    RELEASE_0_8_0,
-)
 from harness.fleet import OPERATOR, Server
-from harness.guide import blocks
-from harness.needs import require
+from harness.needs import PREVIOUS_COMMIT, require
 from harness.piko import ROOT, Node
 from harness.tenants import Backend, scoped
 from harness.tokens import bearer, token
@@ -124,7 +115,7 @@ def closed(schema: dict) -> dict:
 
 
 @pytest.mark.insecure
-@pytest.mark.parametrize("release", [None, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0])
+@pytest.mark.parametrize("release", [None, PREVIOUS_COMMIT])
 def test_the_specification_has_each_field_of_real_responses(piko, service, authority, release):
     """Clients that were generated from a release's specification may reject any other field."""
     api = json.loads(specification_of(release), object_hook=closed)
@@ -218,16 +209,12 @@ func main() {
 
 @pytest.mark.long
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("release", [None, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0])
+@pytest.mark.parametrize("release", [None, PREVIOUS_COMMIT])
 def test_a_generated_go_client_uses_the_api_and_reads_large_counters(piko, tmp_path, release):
-    """Clients since 0.4.0 have the generator's defaults, with which they reject unknown fields."""
+    """The clients have the generator's defaults, with which they reject unknown fields."""
     require("java", "go")
     specification, properties = tmp_path / "openapi.json", "withGoMod=false"
     specification.write_text(specification_of(release))
-    if release == RELEASE_0_3_0:
-        [command] = blocks("reference/admin-api", "Generated clients")
-        assert command.strip() in SPECIFICATION.read_text()
-        properties += "," + re.search(r" -p (\S+)", command)[1]
 
     generator = pathlib.Path(sys.executable).with_name("openapi-generator-cli")
     options = "-g", "go", "-p", properties, "-i", specification, "-o", tmp_path / "api"

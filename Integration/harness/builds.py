@@ -7,17 +7,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from .needs import require
+from .needs import PREVIOUS_COMMIT, PREVIOUS_VERSION, require
 from .piko import ROOT
-
-# The last commit before the directory of agents.
-EARLIER = "69a3162c"
-RELEASE_0_3_0 = "e0f1efda"
-RELEASE_0_4_0 = "9ec24a4e"
-RELEASE_0_5_0 = "78a0b5f6"
-RELEASE_0_6_0 = "2fa2d165"
-RELEASE_0_7_0 = "31f96115"
-RELEASE_0_8_0 = "0dea2f36"
 
 
 def export(commit: str, name: str) -> Path:
@@ -38,11 +29,6 @@ def build(folder: Path) -> str:
     return str(folder / ".build" / "debug" / "piko")
 
 
-def earlier() -> str:
-    """PIKO_EARLIER names a program that is built already."""
-    return os.environ.get("PIKO_EARLIER") or build(export(EARLIER, "earlier"))
-
-
 def remove_diagnostics(folder: Path) -> None:
     features = folder / "Sources" / "PikoApp" / "Features.swift"
     lines = features.read_text().splitlines(keepends=True)
@@ -61,35 +47,6 @@ def without_diagnostics() -> str:
 
 
 @functools.cache
-def release_0_8_0() -> str:
+def previous_release() -> str:
     """PIKO_0_8_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_8_0") or build(export(RELEASE_0_8_0, "0.8.0"))
-
-
-@functools.cache
-def release_0_7_0() -> str:
-    """PIKO_0_7_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_7_0") or build(export(RELEASE_0_7_0, "0.7.0"))
-
-
-@functools.cache
-def release_0_6_0() -> str:
-    """PIKO_0_6_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_6_0") or build(export(RELEASE_0_6_0, "0.6.0"))
-
-
-@functools.cache
-def release_0_5_0() -> str:
-    """PIKO_0_5_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_5_0") or build(export(RELEASE_0_5_0, "0.5.0"))
-
-
-@functools.cache
-def release_0_4_0() -> str:
-    """PIKO_0_4_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_4_0") or build(export(RELEASE_0_4_0, "0.4.0"))
-
-
-def release_0_3_0() -> str:
-    """The last release without kept tokens. PIKO_0_3_0 names a program that is built already."""
-    return os.environ.get("PIKO_0_3_0") or build(export(RELEASE_0_3_0, "0.3.0"))
+    return os.environ.get("PIKO_0_8_0") or build(export(PREVIOUS_COMMIT, PREVIOUS_VERSION))

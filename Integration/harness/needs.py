@@ -11,7 +11,9 @@ import subprocess
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-FIRST_RELEASE = "e224ecb"
+# The previous release, whose program, chart and manual the tests read.
+PREVIOUS_VERSION = "0.8.0"
+PREVIOUS_COMMIT = "0dea2f36"
 
 
 def succeeds(script: str) -> bool:
@@ -50,7 +52,7 @@ NEEDS = {
     "account": ("an account for this user id", lambda: succeeds("id -un")),
     "login-shell": ("an account with a login shell", can_log_in),
     "ipv6": ("IPv6 on loopback", has_ipv6),
-    "history": ("the git history", lambda: succeeds(f"git cat-file -e {FIRST_RELEASE}^{{commit}}")),
+    "history": ("the git history", lambda: succeeds(f"git cat-file -e {PREVIOUS_COMMIT}^{{commit}}")),
     "asan": ("AddressSanitizer", lambda: has_sanitizer("address")),
     "tsan": ("ThreadSanitizer", lambda: has_sanitizer("thread")),
     "cgroups-v1": ("cgroups v1", lambda: os.path.exists("/sys/fs/cgroup/memory/memory.limit_in_bytes")),

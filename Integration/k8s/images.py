@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import tarfile
 
+from harness.needs import PREVIOUS_VERSION
 from harness.piko import ROOT, binary
 from harness.real import postgres_tools
 
@@ -77,9 +78,9 @@ def load_all(directory, workers, roots, path):
     # As process 1, a program ignores SIGTERM unless it has a handler.
     Image(directory, [PAUSE], "65535", ["catatonit", "-P"]).add(found("catatonit")).load(workers)
 
-    # The old chart asks for 0.2.0. It gets today's program with the old defaults: the subject of that test is the chart.
+    # The previous chart gets today's program with the old defaults: the subject of that test is the chart.
     version = re.search(r"appVersion: (.*)", (ROOT / "charts/piko/Chart.yaml").read_text())[1]
-    for tag, env in ((version, []), ("0.2.0", ["PIKO_INSECURE=1"])):
+    for tag, env in ((version, []), (PREVIOUS_VERSION, ["PIKO_INSECURE=1"])):
         piko = Image(directory, [f"registry.example.com/piko:{tag}"], "65532:65532", ["/piko"], env)
         (piko.root / "tmp").rmdir()
         for folder in ("etc/ssl/certs", "var/lib/piko"):

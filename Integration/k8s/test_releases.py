@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: MIT
-# Other releases than the recommended one, each in a namespace of its own: old ones, the smallest, and one with a load
-# balancer.
+# Other releases than the recommended one, each in a namespace of its own: the previous one, the smallest, and one with
+# a load balancer.
 
 import json
 import re
 
 import pytest
 from harness.guide import blocks
+from harness.needs import PREVIOUS_COMMIT
 from harness.piko import ROOT
 
 from .cluster import DIRECT, INGRESS, is_ready
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.kubernetes, pytest.mark.timeout(600)]
 
 # As the manual of that release had it.
 OLD_RELEASE = f"""
-git -C {ROOT} archive --prefix=old/ 69a3162c charts/piko | tar -x
+git -C {ROOT} archive --prefix=old/ {PREVIOUS_COMMIT} charts/piko | tar -x
 for name in agents clients; do
     openssl rand -hex 32 | tr -d '\\n' > $name.key
     kubectl create secret generic piko-$name --from-file=hmac_secret_key=$name.key
@@ -62,7 +63,7 @@ def follow_notes(reader, notes):
     return reader.shell("\n".join([*commands, "kill $(jobs -p)"]))
 
 
-def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kubernetes, reader, namespace):
+def test_an_upgrade_from_the_previous_chart_and_the_adoption_of_the_secret(kubernetes, reader, namespace):
     def statuses():
         """Of each port, without a token and with the old one."""
         node = next(filter(is_ready, kubernetes.pods(namespace)))["status"]["podIP"]
@@ -89,14 +90,14 @@ def test_an_upgrade_from_the_chart_of_0_2_0_and_the_adoption_of_the_secret(kuber
     assert not traffic.lost()
 
 
-def test_the_manifests_replace_those_of_0_2_0_and_require_tokens(kubernetes, reader, namespace):
+def test_the_manifests_replace_the_previous_ones_and_require_tokens(kubernetes, reader, namespace):
     edit = "s|(image: \"?)piko:|\\1registry.example.com/piko:|; s|piko.example.com|old.example.com|g"
     apply = f"sed -E '{edit}' | kubectl apply -f -"
     ready = "kubectl wait statefulset/piko --for=jsonpath='{.status.readyReplicas}'=3 --timeout=90s"
 
     refusal = reader.shell(f"""
         kubectl create secret generic piko-gossip --from-literal=keys="$(openssl rand -base64 32)"
-        git -C {ROOT} show 69a3162c:docker/kubernetes/server.yaml | {apply}
+        git -C {ROOT} show {PREVIOUS_COMMIT}:docker/kubernetes/server.yaml | {apply}
         {ready}
         ! cat docker/kubernetes/server.yaml | {apply}
         kubectl delete pod piko-0

@@ -13,7 +13,6 @@ import urllib.parse
 
 import pytest
 from harness import older
-from harness.builds import release_0_6_0
 from harness.customer import AS_ANN, AUTH, BEARER, Customer, echoes, mirror, session
 from harness.durations import timed
 from harness.piko import binary
@@ -233,14 +232,13 @@ def test_a_node_without_a_list_is_named_on_each_page(piko, held):
 
 
 @pytest.mark.long
-@pytest.mark.builds
-@pytest.mark.timeout(1800)
-def test_a_node_of_the_last_release_is_named_as_too_old(piko, database, held):
+def test_a_node_of_go_piko_is_named_as_too_old(piko, database, held):
+    program = older.original() or pytest.skip("PIKO_ORIGINAL names no program of Go Piko")
     [node] = cluster(piko, 1)
-    old = older.start(piko, release_0_6_0(), "--cluster.node-id", "old", "--cluster.join", node.gossip)
+    old = older.start(piko, program, "--cluster.node-id", "old", "--cluster.join", node.gossip)
     eventually(lambda: node.active == old.active == 2)
     piko.agent("tcp", node, "db", database.addr)
-    held(session(piko.forward(old, "db").addr))
+    held(session(piko.forward(node, "db").addr))
     assert [(row["endpoint_id"], row["node_id"]) for row in rows(node)] == [("?", "old (too old)"), ("db", "node-1")]
     assert "the server is older than this command" in piko.run("server", "status", "sessions", "--server.url", old.admin_url).log
 

@@ -219,10 +219,10 @@ def test_a_waiting_exclusive_agent_serves_until_its_replacement_connects(piko, h
 
 @pytest.mark.parametrize(
     ("health", "flags", "code"),
-    [("2", [], 36), ("2", ["--exclusive"], 36), ("1", [], 1503), ("1", ["--exclusive"], 0), (None, [], 0)],
+    [("4", [], 36), ("4", ["--exclusive"], 36), (None, [], 0)],
 )
-def test_a_waiting_agent_makes_nodes_of_each_version_prefer_its_replacement(piko, held, health, flags, code):
-    """With the stop report, with an unhealthy status, or by going away."""
+def test_a_waiting_agent_makes_nodes_prefer_its_replacement(piko, held, health, flags, code):
+    """With the stop report, or by going away if the node accepts no reports."""
     fields = [("x-piko-health", health)] if health else []
     with FakeServer(upgrade=lambda wire: WebSocket.accept(wire, fields)) as node:
         agent = piko.agent("http", node.url, "web", held.addr, *flags, *GRACE)

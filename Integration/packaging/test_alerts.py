@@ -16,7 +16,7 @@ GONE = 'kind="agent_gone",level="now",'
 def series(cluster, nodes, changes):
     """Each node has the values of a healthy one, with these changes. Both clusters use the same instance names."""
     healthy = {
-        "piko_upstreams_connected_upstreams{": "5+0x30", 'piko_cluster_nodes{status="active",': f"{nodes}+0x30",
+        "piko_upstreams_connected_upstreams{": "5+0x30",
         "piko_problems{" + GONE: "0+0x30", 'piko_proxy_requests_total{status="200",': "0+6000x30",
     }
     return [{"series": f'{name}{cluster},instance="node-{node}"}}', "values": values}
@@ -38,7 +38,6 @@ SCENES = {
     "two tenants": (offline("acme", "globex"), {}, ["PikoProblem prod acme", "PikoProblem prod globex"]),
     "tenant and cluster": (offline("acme", ""), {}, ["PikoProblem prod acme", "PikoProblem prod"]),
     "both clusters": (offline(""), offline(""), ["PikoProblem prod", "PikoProblem staging"]),
-    "an older cluster": (offline("acme"), offline(), ["PikoProblem prod acme", "PikoProblem staging"]),
 }
 
 

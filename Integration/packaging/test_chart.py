@@ -24,7 +24,7 @@ from cluster.traffic import Load, Service
 from harness import keys_page
 from harness.fleet import device_key, headers, is_signed
 from harness.helm import CHART, SECRET, Helm, nodes, objects, secrets, server_check, variables
-from harness.needs import require
+from harness.needs import PREVIOUS_COMMIT, require
 from harness.piko import ROOT, binary, listening
 from harness.ports import free_port
 from harness.process import PikoProcess
@@ -40,8 +40,7 @@ MANIFESTS = ROOT / "docker/kubernetes"
 KUBERNETES = ["1.28", "1.32", "1.36"]
 # The schemas of Kubernetes do not contain these.
 EXTENSIONS = {"HTTPRoute", "ServiceMonitor"}
-# The first version whose users must be able to upgrade, and the fields of a StatefulSet that an upgrade may change.
-FIRST = "e224ecb"
+# The fields of a StatefulSet that an upgrade may change.
 CHANGEABLE = {
     "minReadySeconds", "ordinals", "persistentVolumeClaimRetentionPolicy", "replicas", "revisionHistoryLimit", "template",
     "updateStrategy",
@@ -202,10 +201,10 @@ def test_a_release_of_piko_0_9_can_be_upgraded_only_with_insecure(helm):
     assert [port["port"] for port in service["ports"]] == [8000, 8001, 8002]
 
 
-def test_a_release_of_the_first_chart_can_be_upgraded_but_gets_no_volumes(helm, kubernetes, tmp_path):
+def test_a_release_of_the_previous_chart_can_be_upgraded_but_gets_no_volumes(helm, kubernetes, tmp_path):
     """Kubernetes refuses to change a StatefulSet, except for a few fields."""
     require("history")
-    archive = subprocess.run(["git", "archive", FIRST, "charts/piko"], cwd=ROOT, capture_output=True, check=True).stdout
+    archive = subprocess.run(["git", "archive", PREVIOUS_COMMIT, "charts/piko"], cwd=ROOT, capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)
     done = helm.run("template", "web", tmp_path / "charts/piko")
     assert done.returncode == 0, done.stderr
@@ -215,7 +214,7 @@ def test_a_release_of_the_first_chart_can_be_upgraded_but_gets_no_volumes(helm, 
         return {name: value for name, value in nodes(items).items() if name not in CHANGEABLE}
 
     kubernetes.objects["/apis/apps/v1/namespaces/net/statefulsets/web-piko"] = before["StatefulSet", "web-piko"]
-    # Without its new names, as `--reuse-values` gives them to the new chart.
+    # Without these names, as `--reuse-values` gives the values of Go Piko's chart.
     upgrade = ["-n", "net", "--is-upgrade", "--set", "persistence=null"]
     after = helm.template(*upgrade, values=INSECURE, cluster=kubernetes)
     assert fixed(after) == fixed(before) and set(before) <= set(after)

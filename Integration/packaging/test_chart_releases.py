@@ -1,16 +1,14 @@
 # SPDX-License-Identifier: MIT
-# An upgrade of a chart keeps what the values of earlier releases made, and opens nothing by itself.
+# An upgrade of a chart keeps what the values of the previous release made, and opens nothing by itself.
 
 import json
 import shutil
 import subprocess
 
-import offered
 import pytest
 import yaml
-from harness.builds import RELEASE_0_8_0
 from harness.helm import AGENTS, SECRET, Helm, agent_check, nodes, objects, server_check
-from harness.needs import require
+from harness.needs import PREVIOUS_COMMIT, require
 from harness.piko import ROOT
 
 pytestmark = [
@@ -46,26 +44,22 @@ def is_unique(elements):
 
 
 @pytest.mark.parametrize("name", SETS)
-@pytest.mark.parametrize("releases", [
-    pytest.param(slice(-1, None), id="latest"), pytest.param(slice(-1), id="earlier", marks=pytest.mark.slow),
-])
-def test_the_values_of_each_release_render_and_keep_their_ports(helm, tmp_path, authority, name, releases):
+def test_the_values_of_the_previous_release_render_and_keep_their_ports(helm, tmp_path, authority, name):
     chart = f"charts/{SETS[name].get('chart', 'piko')}"
     now = helm.template(chart=ROOT / chart, values=values(name))
     if SETS[name].get("open"):
         helm.refuse(values(name, insecure=False), "--is-upgrade")
-    for release in SETS[name]["releases"][releases]:
-        folder = tmp_path / release
-        folder.mkdir()
-        require("history")
-        archive = subprocess.run(["git", "archive", release, chart], cwd=ROOT, capture_output=True, check=True).stdout
-        subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-        before = helm.template(chart=folder / chart, values=json.dumps(SETS[name]["values"]))
-        # `helm upgrade --reuse-values` keeps the defaults of the old chart.
-        shutil.copytree(ROOT / chart, folder / chart, dirs_exist_ok=True, ignore=shutil.ignore_patterns("values.yaml"))
-        for after in (now, helm.template("--is-upgrade", chart=folder / chart, values=values(name))):
-            assert set(before) <= set(after), release
-            assert {port for _, port, _ in set(ports(before)) - set(ports(after))} <= {*SETS[name].get("dropped", [])}
+    folder = tmp_path / "previous"
+    folder.mkdir()
+    require("history")
+    archive = subprocess.run(["git", "archive", PREVIOUS_COMMIT, chart], cwd=ROOT, capture_output=True, check=True).stdout
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    before = helm.template(chart=folder / chart, values=json.dumps(SETS[name]["values"]))
+    # `helm upgrade --reuse-values` keeps the defaults of the old chart.
+    shutil.copytree(ROOT / chart, folder / chart, dirs_exist_ok=True, ignore=shutil.ignore_patterns("values.yaml"))
+    for after in (now, helm.template("--is-upgrade", chart=folder / chart, values=values(name))):
+        assert set(before) <= set(after)
+        assert {port for _, port, _ in set(ports(before)) - set(ports(after))} <= {*SETS[name].get("dropped", [])}
     if ROOT / chart == AGENTS:
         done = agent_check(now, tmp_path)
     else:
@@ -83,7 +77,7 @@ def test_the_manifest_leaves_the_nodes_of_0_8_0_their_configuration():
     """Kubernetes refuses to add volumes to their StatefulSet, but applies all other objects."""
     path = "docker/kubernetes/server.yaml"
     require("history")
-    before = subprocess.run(["git", "show", f"{RELEASE_0_8_0}:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
+    before = subprocess.run(["git", "show", f"{PREVIOUS_COMMIT}:{path}"], cwd=ROOT, capture_output=True, check=True).stdout
     assert set(objects(before)) - set(objects((ROOT / path).read_text())) == {("ConfigMap", "piko")}
 
 
@@ -106,25 +100,15 @@ def test_only_an_explicit_value_publishes_the_ports_of_the_configuration(helm, k
         assert ("5432" in json.dumps(items["NetworkPolicy", "web-piko"])) == bool(explicit)
 
 
-@pytest.mark.parametrize("tag", ["0.1.0", "build-17"])
-def test_an_image_that_may_be_old_gets_only_what_the_first_release_understands(helm, tag):
-    def pod(**more):
-        return nodes(helm.template(values=values("pinned image", image={"tag": tag}, **more)))["template"]
+@pytest.mark.parametrize("image", [{"tag": "latest"}, {"tag": "v0.11.3"}, {"tag": "build-17", "version": "0.8.0"}])
+def test_with_any_tag_a_changed_access_rule_restarts_no_node(helm, image):
+    def pod(allow):
+        config = {"access": [{"endpoints": ["*"], "allow": [allow]}]}
+        return nodes(helm.template(values=values("separate keys", image=image, config=config)))["template"]
 
-    [node] = pod()["spec"]["containers"]
-    known = {text.split()[2] for text, commit in offered.recorded().items()
-             if commit in ("e224ecb", "896c463") and text.startswith("flag server --")}
-    assert {word for word in node["args"] if word.startswith("--")} <= known
-    keys = {item["name"]: item.get("valueFrom", {}).get("secretKeyRef") for item in node["env"]}
-    assert keys["PIKO_UPSTREAM_SECRET"] == {"name": "agents", "key": "hmac_secret_key"}
-    assert keys["PIKO_GOSSIP_KEYS"] == {"name": "keys", "key": "keys"}
-    assert pod(config={"log": {"level": "debug"}})["metadata"] != pod()["metadata"], "a change restarts the nodes"
-
-
-@pytest.mark.parametrize("image", [{"tag": "0.2.0"}, {"tag": "v0.11.3"}, {"tag": "build-17", "version": "0.2.0"}])
-def test_a_pinned_image_of_a_later_version_reloads(helm, image):
-    [node] = nodes(helm.template(values=values("pinned image", image=image)))["template"]["spec"]["containers"]
+    [node] = pod("token")["spec"]["containers"]
     assert "--config.watch" in node["args"] and "PIKO_UPSTREAM_SECRET_FILE" in [item["name"] for item in node["env"]]
+    assert pod("token") == pod("everyone")
 
 
 @pytest.mark.parametrize(("flags", "has_timeouts"), [

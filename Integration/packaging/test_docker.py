@@ -22,7 +22,7 @@ pytestmark = [
 ]
 DEBIAN = ROOT / ".build/docker"
 PACKAGES = ["docker.io", "docker-cli", "docker-buildx", "docker-compose"]
-SETTINGS = {"DOMAIN": "piko.example.com", "PIKO_EARLIER_KEYS": "/dev/null"}
+SETTINGS = {"DOMAIN": "piko.example.com"}
 STORES = {
     "containerd": {"features": {"containerd-snapshotter": True}},
     "classic": {"features": {"containerd-snapshotter": False}, "storage-driver": "vfs"},

@@ -118,25 +118,6 @@ def test_a_protected_node_is_scraped_and_its_problem_and_endpoint_are_shown(piko
         prometheus.kill()
 
 
-def test_requests_for_unknown_endpoints_fire_no_alert(tmp_path):
-    # Requests a minute: successful, failed, and failed for unknown endpoints. An older node lacks the last metric.
-    nodes = {"scanned": (60, 600, 600), "idle": (0, 600, 600), "failing": (60, 620, 600), "older": (60, 20, None)}
-    names = ['requests_total{status="200",', 'requests_total{status="502",', "unknown_endpoint_requests_total{"]
-    series = [
-        {"series": f'piko_proxy_{name}instance="{node}"}}', "values": f"0+{rate}x20"}
-        for node, rates in nodes.items() for name, rate in zip(names, rates, strict=True) if rate is not None
-    ]
-    check = {
-        "expr": 'count by (instance) (ALERTS{alertname="PikoRequestsFail"})', "eval_time": "15m",
-        "exp_samples": [{"labels": f'{{instance="{node}"}}', "value": 1} for node in ("failing", "older")],
-    }
-    test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
-    file = tmp_path / "test.yaml"
-    file.write_text(json.dumps({"rule_files": [str(MONITORING / "alerts.yaml")], "tests": [test]}))
-    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, timeout=30, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 def test_a_failing_tenant_is_named_by_the_panels_and_the_alert(piko, service, tmp_path):
     node = Server(piko, "one").node
     service.fresh(reply(500))
@@ -172,16 +153,16 @@ def test_promtool_accepts_the_metrics_of_server_and_agent(prometheus):
 
 
 def test_requests_for_unknown_endpoints_fire_no_alert(tmp_path):
-    # Requests a minute: successful, failed, and failed for unknown endpoints. An older node lacks the last metric.
-    nodes = {"scanned": (60, 600, 600), "idle": (0, 600, 600), "failing": (60, 620, 600), "older": (60, 20, None)}
+    # Requests a minute: successful, failed, and failed for unknown endpoints.
+    nodes = {"scanned": (60, 600, 600), "idle": (0, 600, 600), "failing": (60, 620, 600)}
     names = ['requests_total{status="200",', 'requests_total{status="502",', "unknown_endpoint_requests_total{"]
     series = [
         {"series": f'piko_proxy_{name}instance="{node}"}}', "values": f"0+{rate}x20"}
-        for node, rates in nodes.items() for name, rate in zip(names, rates, strict=True) if rate is not None
+        for node, rates in nodes.items() for name, rate in zip(names, rates, strict=True)
     ]
     check = {
         "expr": 'count by (instance) (ALERTS{alertname="PikoRequestsFail"})', "eval_time": "15m",
-        "exp_samples": [{"labels": f'{{instance="{node}"}}', "value": 1} for node in ("failing", "older")],
+        "exp_samples": [{"labels": '{instance="failing"}', "value": 1}],
     }
     test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
     file = tmp_path / "test.yaml"

@@ -18,9 +18,9 @@ import threading
 
 import pytest
 
-from harness.builds import EARLIER, RELEASE_0_3_0, RELEASE_0_4_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0
 from harness.guide import steps
 from harness.needs import require
+from harness.needs import PREVIOUS_COMMIT, PREVIOUS_VERSION
 from harness.piko import ROOT, Piko, binary
 from harness.ports import free_port
 from harness.process import Process
@@ -34,7 +34,6 @@ pytestmark = [pytest.mark.plain("the pages use TLS"), pytest.mark.tokenless("the
 
 
 # The first version whose users must be able to upgrade.
-FIRST = "e224ecb"
 
 
 @pytest.fixture
@@ -301,29 +300,13 @@ def follow_the_pages(machine, directory, source=ROOT):
     return request
 
 
-def follow_the_first_pages(machine, source):
-    """Does what the pages of the first version say. Returns the command of a request to the agent."""
-    for heading in ("3. Get a certificate", "4. Write the configuration", "5. Start the server"):
-        for script in commands("linux-server.md", heading, source):
-            machine.sh(script)
-    tokens, request = commands("linux-server.md", "6. Connect the first agent", source)
-    machine.sh(tokens)
-    # The certificate is the machine's own, and the admin port takes the place of the service.
-    start, log = commands("device.md", "Configure and start", source)
-    machine.sh(start.replace(" 3000 ", " 8002 --connect.tls.root-cas cert.pem "))
-    eventually(lambda: "connected to server" in machine.sh(log), 20, "the agent")
-    request = request.replace("curl", "curl -fsS --cacert cert.pem").replace(".com/", ".com/ready")
-    machine.sh(request)
-    return request
-
-
-def remove(machine, leaves=()):
+def remove(machine):
     machine.sh("apt-get remove -y piko")
     assert machine.processes() == [0, 0]
     assert "server.yaml" in machine.sh("ls /etc/piko")
     machine.sh("apt-get purge -y piko")
     left = machine.sh("find / -xdev -path /root -prune -o -name '*piko*' -print").split()
-    assert left == list(leaves)
+    assert not left
 
 
 @long
@@ -338,27 +321,8 @@ def test_the_deb_runs_as_the_pages_say_and_leaves_nothing_when_purged(machine, a
 
 
 @long
-@pytest.mark.parametrize("commit", [FIRST, EARLIER])
-def test_an_upgrade_from_an_earlier_version_keeps_what_runs(machine, commit):
-    package = next(checkout_with_packages(commit).glob(".build/dist/*.deb"))
-    shutil.copy(package, machine.root / "root/earlier.deb")
-    machine.sh("apt-get install -y ./earlier.deb")
-    request = follow_the_first_pages(machine, checkout_with_packages(FIRST))
-    before, program = machine.processes(), machine.sh("sha256sum /usr/bin/piko")
-    machine.sh("sh dist/install.sh")
-    assert machine.sh("sha256sum /usr/bin/piko") != program
-    eventually(lambda: not set(before + [0]) & set(machine.processes()), 90, "new processes")
-    eventually(lambda: "my-app: 1" in machine.sh("piko server status upstream endpoints || true"), 30, "the agent")
-    machine.sh(request)
-    remove(machine, ["/etc/letsencrypt/renewal-hooks/deploy/piko"])
-
-
-@long
-@pytest.mark.parametrize("old, commit", [
-    ("0.3.0", RELEASE_0_3_0), ("0.4.0", RELEASE_0_4_0), ("0.5.0", RELEASE_0_5_0), ("0.6.0", RELEASE_0_6_0),
-    ("0.7.0", RELEASE_0_7_0), ("0.8.0", RELEASE_0_8_0)])
-def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path, old, commit):
-    source = checkout_with_packages(commit)
+def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, tmp_path):
+    source = checkout_with_packages(PREVIOUS_COMMIT)
     shutil.copy(next(source.glob(".build/dist/*.deb")), machine.root / "root/old.deb")
     install_old = "apt-get install -y --allow-downgrades ./old.deb"
     machine.sh(install_old)
@@ -371,7 +335,7 @@ def test_an_upgrade_and_its_rollback_keep_tunnels_and_state(machine, authority, 
         request = follow_the_pages(machine, directory, source)  # today's pages may use newer syntax
         tunnels, new = len(versions()), run(binary(), "--version").split()[-1]
         assert tunnels >= 2, "an agent and a device"
-        for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, old)):
+        for tenant, install, version in (("acme", "sh dist/install.sh", new), ("globex", install_old, PREVIOUS_VERSION)):
             machine.sh(f"piko server tenant add {tenant}")
             before = machine.processes()
             machine.sh(install)
@@ -643,7 +607,7 @@ def test_a_year_of_a_server_without_a_domain(hosts, authority, tmp_path):
         works()
 
         create, accept, replace = pinned_steps("Change the key")
-        pins = server.sh(create).splitlines()[-1]
+        pins = ";".join(re.findall(r"^pin of the .*key: (\S+)", server.sh(create), re.MULTILINE))
         visit(accept.replace("OLD;NEW", pins))
         issue_tokens()
         visit(renew)

@@ -1,18 +1,14 @@
 # SPDX-License-Identifier: MIT
 # docker/production as its page describes it. The reference deployment runs the same files without containers.
 
-import os
 import re
 import shutil
 import subprocess
 import sys
 
-import jwt
 import pytest
-import yaml
 from harness.guide import blocks, steps
 from harness.piko import ROOT, binary
-from harness.ports import free_port
 from harness.usage import eventually
 
 pytestmark = [pytest.mark.plain("it has its own certificate"), pytest.mark.tokenless("it has its own tokens")]
@@ -61,29 +57,6 @@ def test_init_names_a_mistake_and_writes_nothing(folder, arguments, secret, mess
     done = init(folder, *arguments, secret=secret)
     assert done.returncode == 1 and message in done.stderr and done.stderr.count("\n") == 1
     assert not (folder / ".env").exists() and not list(folder.glob("secrets/*"))
-
-
-def test_an_installation_with_separate_keys_signs_with_them_before_and_after_init_runs_again(folder, piko):
-    issuer = f"https://127.0.0.1:{free_port()}"
-    keys = {port: os.urandom(32).hex() for port in ("proxy", "upstream", "admin", "gossip")}
-    (folder / "secrets").mkdir()
-    (folder / "secrets/login_client_secret").write_text(os.urandom(32).hex())
-    for port, key in keys.items():
-        (folder / f"secrets/{port}_keys").write_text(f"{key}\n")
-    (folder / ".env").write_text(f"DOMAIN={DOMAIN}\nLOGIN_ISSUER={issuer}\nLOGIN_CLIENT_ID=piko\n")
-
-    for _ in range(2):
-        variables = dict(line.split("=", 1) for line in (folder / ".env").read_text().split())
-        text = (folder / "compose.yaml").read_text()
-        compose = yaml.safe_load(re.sub(r"\$\{(\w+)(?::.([^}]*))?\}", lambda m, v=variables: v.get(m[1], m[2]), text))
-        paths = {f"/run/secrets/{name}": str(folder / one["file"]) for name, one in compose["secrets"].items()}
-        paths["/etc/piko/server.yaml"] = str(folder / "config/server.yaml")
-        node = compose["services"]["node-1"]
-        env = {name: paths.get(value, value) for name, value in node["environment"].items()}
-        flags = [paths.get(word, word) for word in node["command"].split()[1:]]
-        assert piko.run("server", *flags, "--config.check", env=env).out == "the configuration is valid\n"
-        jwt.decode(piko.run("token", "agent", "web", *flags, env=env).out.strip(), keys["upstream"], ["HS256"])
-        assert init(folder, DOMAIN, issuer, "piko").returncode == 0
 
 
 @pytest.mark.long

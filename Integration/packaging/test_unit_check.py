@@ -5,7 +5,7 @@ import re
 import shutil
 
 import pytest
-from harness.builds import RELEASE_0_8_0
+from harness.needs import PREVIOUS_COMMIT
 from harness.piko import binary
 from support.debian import checkout_with_packages, debian, long, machine, release, run  # noqa: F401
 
@@ -47,7 +47,7 @@ def test_an_upgrade_fails_before_it_replaces_a_program_that_a_unit_needs(machine
         return machine.sh(f"piko --version; systemctl show -p MainPID {units}; ls /run/piko-forward-db")
 
     units = "piko-server piko-agent@web piko-forward@db"
-    shutil.copytree(checkout_with_packages(RELEASE_0_8_0) / ".build/dist", machine.root / "root/old")
+    shutil.copytree(checkout_with_packages(PREVIOUS_COMMIT) / ".build/dist", machine.root / "root/old")
     machine.sh(install.format("old"))
     machine.sh(UNSAFE)
     before, upgrade = state(), "umask 077; " + install.format("dist")

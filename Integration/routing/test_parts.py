@@ -12,10 +12,7 @@ from harness.tokens import token
 from harness.usage import eventually
 from peer import http1
 from peer.client import fetch
-from peer.server import FakeServer
 from peer.service import Connection, Service, reply, script
-from peer.websocket import WebSocket
-from peer.wire import Wire
 from support.revoke import OPERATOR
 
 
@@ -54,18 +51,6 @@ def test_parts_of_an_endpoint_have_services_of_their_own_on_every_node(piko: Pik
             with pytest.raises(TimeoutError):  # it waits for the agent
                 fetch(node.proxy, "shop", "/api/v1", timeout=0.5)
             assert fetch(node.proxy, "shop", "/").body == b"page /", "the rest of the endpoint never gets them"
-
-
-def test_an_older_server_refuses_a_part_and_the_log_says_why(piko: Piko, service: Service) -> None:
-    def refuse(wire: Wire) -> WebSocket | None:
-        http1.read_head(wire)
-        wire.send(b"HTTP/1.1 404 Not Found\r\nContent-Length: 21\r\n\r\n" + b'{"error":"not found"}')
-        wire.close()
-        return None
-
-    with FakeServer(upgrade=refuse) as server:
-        agent = piko.agent("http", server.url, "shop/api", service.addr, wait=False)
-        agent.wait_line(lambda line: "does not support path routes" in line.get("hint", ""))
 
 
 def test_only_a_browser_that_opens_a_stripped_route_is_sent_to_its_trailing_slash(piko: Piko) -> None:

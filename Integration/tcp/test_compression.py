@@ -89,9 +89,9 @@ BUILDS = [pytest.mark.long, pytest.mark.builds, pytest.mark.timeout(1800)]
 @pytest.mark.parametrize("released", [(), *(pytest.param(roles, marks=BUILDS) for roles in RELEASED)], ids="+".join)
 def test_every_byte_arrives_although_the_path_breaks(piko, database, monkeypatch, released):
     for role in released:
-        monkeypatch.setenv(f"PIKO_{role.upper()}_BIN", builds.release_0_4_0())
+        monkeypatch.setenv(f"PIKO_{role.upper()}_BIN", builds.previous_release())
     node = start_node(piko)
-    agent = piko.agent("tcp", node, "db", database.addr, *["--compress"] * ("agent" not in released))
+    agent = piko.agent("tcp", node, "db", database.addr, "--compress")
     with Link(node.proxy) as link:
         forward = start_forward(piko, f"http://{link.addr}")
         count = exchange(forward, MIXED, fault=link.drop)
@@ -100,7 +100,7 @@ def test_every_byte_arrives_although_the_path_breaks(piko, database, monkeypatch
 
     assert [process.command[0] for process in (agent, node, forward)].count(str(binary())) == 3 - len(released)
     assert line["sent"] == line["received"] == count
-    assert (line.get("compressed_sent", count) < count) == (set(released) <= {"server"})
+    assert line["compressed_sent"] < count
 
 
 def test_other_protocols_refuse_the_key(piko, tmp_path):

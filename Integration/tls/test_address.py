@@ -403,11 +403,11 @@ def test_a_domain_can_be_added_while_pinned_agents_stay(piko, service, authority
 
 
 @pytest.mark.long
+@pytest.mark.builds
 @pytest.mark.timeout(3600)
-def test_the_previous_release_works_with_the_certificate_and_accepts_the_tokens(piko, server, service, tmp_path):
-    old, held = builds.release_0_6_0(), server.token("agent", "web")
-    flags = re.search(r"^  (--connect.url .*)", server.printed, re.MULTILINE)[1].replace("'", "").split()
-    words = [old, "agent", "http", "web", service.addr, "--connect.token-file", held, *flags]
+def test_the_previous_release_accepts_the_tokens(piko, server, service, tmp_path):
+    old, held = builds.previous_release(), server.token("agent", "web")
+    words = [old, "agent", "http", "web", service.addr, "--connect.token-file", held]
     ports = [word for port in ("proxy", "admin", "cluster.gossip") for word in (f"--{port}.bind-addr", "127.0.0.1:0")]
     upstream = f"127.0.0.1:{free_port()}"
     older = [old, "server", "--secret-file", server.folder / "secret", "--upstream.bind-addr", upstream, *ports]

@@ -130,7 +130,7 @@ def test_fifty_clients_that_stall_after_fast_transfers_borrow_at_most_8_mib(piko
     ("program", "has_entry_node"),
     [
         pytest.param(binary, True, marks=pytest.mark.slow),
-        pytest.param(builds.release_0_7_0, False, marks=[pytest.mark.long, pytest.mark.builds]),
+        pytest.param(builds.previous_release, False, marks=[pytest.mark.long, pytest.mark.builds]),
     ],
 )
 def test_a_slow_upload_after_fast_ones_outlasts_the_response_timeout(piko, site, monkeypatch, program, has_entry_node):

@@ -28,9 +28,6 @@ class Docker:
     def descriptors(self):
         return [], []
 
-    def before_restart(self, process):
-        pass
-
     def has_started(self, process):
         return True
 
@@ -39,11 +36,11 @@ class Docker:
 
 
 class Systemd:
-    """Follows the unit of the package for a command, or the text `unit`: its environment, ExecStop, timeouts,
+    """Follows the unit of the package for a command: its environment, timeouts,
     Type=notify and file descriptor store."""
 
-    def __init__(self, command, unit=None):
-        self.unit = unit or (ROOT / "scripts/package" / UNITS[command]).read_text()
+    def __init__(self, command):
+        self.unit = (ROOT / "scripts/package" / UNITS[command]).read_text()
         self.stored = {}
         self.timeout = float(self.setting("TimeoutStopSec"))
         self.pause = float(self.setting("RestartSec"))
@@ -88,10 +85,6 @@ class Systemd:
         moves = " ".join(f"{3 + index}<&{descriptor}-" for index, descriptor in enumerate(self.stored))
         variables = f"LISTEN_PID=$$ LISTEN_FDS={len(self.stored)} LISTEN_FDNAMES={':'.join(self.stored.values())}"
         return list(self.stored), ["bash", "-c", f'{variables} exec "$@" {moves}', "systemd"]
-
-    def before_restart(self, process):
-        if "kill -URG" in self.setting("ExecStop"):
-            process.signal(signal.SIGURG)
 
     def has_started(self, process):
         """Waits for READY=1. Returns False if the process ends first, which fails `systemctl restart`."""
@@ -155,7 +148,6 @@ class Daemon:
 
     def restart(self):
         """Returns the seconds that the stop took."""
-        self.supervisor.before_restart(self.process)
         took = self.stop()
         self.start()
         return took

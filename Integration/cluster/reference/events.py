@@ -162,18 +162,20 @@ def other_key(port, meanwhile=lambda: None):
     """One node runs with another token key for a port."""
 
     def event(deployment):
-        # As an earlier installation, whose separate keys are the derived ones, except for this port.
+        # With separate keys, which are the derived ones, except for this port.
         node, production = deployment.busiest(), deployment.production
-        command, env = list(node.command), dict(node.env)
-        node.command[command.index("--secret-file") + 1] = production.directory / "config/existing"
-        for name in ("proxy", "upstream", "admin", "gossip"):
-            node.env[f"{name.upper()}_KEYS"] = secrets.token_hex(32) if name == port else production.key(name)
+        command = list(node.command)
+        at = command.index("--secret-file")
+        flags = {name: f"--{name}.auth.hmac-secret-keys" for name in ("proxy", "upstream", "admin")}
+        node.command[at : at + 2] = [
+            f"{flag}={secrets.token_hex(32) if name == port else production.key(name)}"
+            for name, flag in (flags | {"gossip": "--cluster.gossip.keys"}).items()]
         node.restart()
         fault = time.monotonic()
         eventually(lambda: deployment.ingress.up(node), what="the node gets requests")
         meanwhile()
         time.sleep(OUTAGE)
-        node.command, node.env = command, env
+        node.command = command
         node.restart()
         return fault
 
