@@ -231,8 +231,8 @@ def test_a_waiting_agent_makes_nodes_prefer_its_replacement(piko, held, health, 
         answer = in_background(lambda: ask(earlier, target="/held"))
         held.request()
         stop(agent)
-        eventually(lambda: tunnel.going_away is not None, what="a go away frame")
-        assert next(frame.length for frame in tunnel.frames if frame.type == GO_AWAY) == code
+        expected = [32, code] if code else [code]  # the service stays healthy
+        eventually(lambda: [frame.length for frame in tunnel.frames if frame.type == GO_AWAY][:2] == expected)
         if code:
             assert request(tunnel).body == b"finished"
         held.gate.set()

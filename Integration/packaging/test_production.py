@@ -36,7 +36,7 @@ def secrets(folder):
 def test_init_creates_the_secrets_and_keeps_them(folder):
     assert init(folder, *ARGUMENTS).returncode == 0
     first = secrets(folder)
-    assert set(first) == {"secret", "empty", "certificate.pem", "login_client_secret"}
+    assert set(first) == {"secret", "certificate.pem", "login_client_secret"}
     assert (folder / "secrets").stat().st_mode & 0o077 == 0
     with open(folder / ".env", "a") as file:
         file.write("PIKO_IMAGE=piko:mine\n")

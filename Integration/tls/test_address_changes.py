@@ -82,7 +82,7 @@ def test_status_shows_the_pin_of_the_served_key_and_init_that_of_the_next_one(pi
     assert status().endswith(f"\npin of the served key: {server.pin}\n")
 
     take_key(server, following.folder)
-    server.node.reload()
+    server.node.signal(signal.SIGHUP)
     eventually(lambda: json.loads(status("-o", "json"))["pins"] == dict.fromkeys(("proxy", "upstream"), following.pin))
 
 

@@ -25,7 +25,7 @@ struct AgentInstall: KeyedCommand {
                 Waits a few seconds for the tunnel. To change the flags, run the command again. It keeps
                 the settings that you do not name. --unset KEY drops one.
                 """,
-            usual: AgentLine.usualFlags(kind) + ["unset"])
+            usual: AgentLine.usualFlags(kind).filter { $0 != "config.path" } + ["unset"])
     }
 
     static func run(
@@ -121,7 +121,7 @@ struct ForwardInstall: KeyedCommand {
                 To change the flags, run the command again. It keeps the settings that you do not name.
                 --unset KEY drops one.
                 """,
-            usual: Forward.usualFlags + ["unset"])
+            usual: Forward.usualFlags.filter { $0 != "config.path" } + ["unset"])
         var loaded = try ForwardTCP.load(arguments, help, isInstall: true)
         guard loaded.configuration.ports.count == 1, loaded.configuration.command == nil else {
             throw CommandExit.failure("expected one port for a service; usage: piko \(help.usage)")
