@@ -153,7 +153,8 @@ struct OrderElectionTests {
         #expect(window("2000-02-29T13:00:00.123456789+01:00")?.lowerBound == 951_825_600)
         #expect(TimestampParser.parseRetryAfter("Sun, 06 Nov 1994 08:49:37 GMT", now: 784_111_770) == .seconds(7))
         #expect(TimestampParser.parseRetryAfter("21600", now: 0) == .hours(6))
-        for text in ["", "1969-01-01T00:00:00Z", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"] {
+        let invalid = ["1969-01-01T00:00:00Z", "2026-13-21T11:00:00Z", "2026-12-21T25:00:00Z", "2026-12-21T11:00:00"]
+        for text in invalid + [""] {
             #expect(window(text) == nil && TimestampParser.parseRetryAfter(text, now: 0) == nil, "\(text)")
         }
         var answer = AcmeResponse(status: 200)
