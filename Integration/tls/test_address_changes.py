@@ -83,7 +83,7 @@ def test_status_shows_the_pin_of_the_served_key_and_init_that_of_the_next_one(pi
 
     take_key(server, following.folder)
     server.node.signal(signal.SIGHUP)
-    eventually(lambda: json.loads(status("-o", "json"))["pins"] == dict.fromkeys(("proxy", "upstream"), following.pin))
+    eventually(lambda: json.loads(status("-o", "json"))["pins"] == {"proxy": following.pin})
 
 
 @pytest.mark.namespaces

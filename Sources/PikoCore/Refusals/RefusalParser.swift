@@ -2,7 +2,7 @@
 // The one place that compares the error texts of peers. Pure; safe on arbitrary bytes.
 //
 // The protocol has no error codes, so the texts are part of it: released agents and forwards decide by them.
-// Integration/offered.txt pins them.
+// Integration/offered.py compares them with those of the previous release.
 
 extension Refusal {
     /// The cause at an admin port that has no key for tokens.
