@@ -60,10 +60,10 @@ private func checkHead(_ bytes: [UInt8]) {
 
 private func checkText(_ token: [UInt8]) {
     guard let text = JOSEText(token) else { return }
-    precondition(token.starts(with: text.signed) && text.header.crit == nil, "what was signed is not what was sent")
+    precondition(token.starts(with: text.signed), "what was signed is not what was sent")
     guard let claims = text.claims else { return }
     checkClaims(claims)
-    var cache = TokenCache(entries: 2, bytes: 1 << 16)
+    var cache = TokenCache(bytes: 1 << 16)
     guard let grant = try? TokenRules().grant(TokenClaims(), now: .epoch).get() else {
         fatalError("nothing claimed, nothing granted")
     }

@@ -78,7 +78,7 @@ package final class AuthenticatedPrincipalTracker: Sendable {
     package func record(_ bearer: TokenIdentifiers) {
         state.withLock { state in
             // The table is bounded, because some clients use a new token for each connection.
-            for name in [bearer.name] + [bearer.issuedID].compactMap({ $0 }) where !name.isEmpty {
+            for name in [bearer.name, bearer.issuedID ?? ""] where !name.isEmpty {
                 if state.names.count >= Self.maxNames {
                     state.hasForgotten = !state.olderNames.isEmpty
                     state.olderNames = state.names

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // Parses a token: three parts in base64url, with a header and claims in JSON (RFC 7515 3.1, RFC 7519). Does not verify
-// anything. Pure, safe on arbitrary bytes, any thread.
+// anything. Pure, safe on arbitrary bytes; one thread at a time.
 
 import PikoCore
 
@@ -10,34 +10,27 @@ import PikoCore
     import Foundation
 #endif
 
-/// The parsed text of a signed token.
-package struct JOSEText {
-    package struct Header: Decodable {
+/// The parsed text of a signed token. Its claims are parsed when they are first read.
+package final class JOSEText {
+    package struct Header {
         package let alg: String
         let kid: String?
-        /// Extensions that a reader must understand. We support none (RFC 7515 4.1.11).
-        let crit: Presence?
-    }
 
-    /// A value whose content does not matter.
-    struct Presence: Decodable {
-        init(from decoder: any Decoder) {}
+        fileprivate init(_ json: JSONValue?) throws(ClaimSet.Invalid) {
+            let fields = try ClaimSet(json)
+            alg = try fields.required("alg", \.string)
+            kid = try fields.optional("kid", \.string)
+            // Extensions that a reader must understand. We support none (RFC 7515 4.1.11).
+            let _: Bool? = try fields.optional("crit") { _ in nil }
+        }
     }
 
     /// Maximum size of a header in bytes. Anyone can send one, and decoding it takes time before the signature is
     /// checked.
     private static let headerLimit = 4096
 
-    package struct Claims: Decodable {
-        package struct Piko: Decodable {
-            private enum Name: String, CodingKey, CaseIterable { case endpoints, tenant, scope }
-            private enum Label: String, CodingKey {
-                case key, device, generation, nonce
-                // The key and the token of a tenant's device. Issued tokens have these names.
-                case tenantKey = "tenant_key"
-                case tenantDevice = "tenant_device"
-            }
-
+    package struct Claims {
+        package struct Piko {
             let endpoints: [String]?
             package let key: String?
             package let device: String?
@@ -46,38 +39,30 @@ package struct JOSEText {
             let generation: Int?
             let hasNonce: Bool
 
-            package init(from decoder: any Decoder) throws {
-                let claims = try Spelling.container(decoder, Name.self)
-                endpoints = try claims.decodeIfPresent([String].self, forKey: .endpoints)
+            fileprivate init(_ json: JSONValue) throws(ClaimSet.Invalid) {
+                let claims = try ClaimSet(json, spelledExactly: ["endpoints", "tenant", "scope"])
+                endpoints = try claims.optional("endpoints", \.strings)
                 // Null is an error: an issuer's missing value must not make a token for all endpoints.
-                tenant = claims.contains(.tenant) ? try claims.decode(String.self, forKey: .tenant) : nil
-                scope = claims.contains(.scope) ? try claims.decode(String.self, forKey: .scope) : nil
-                let labels = try decoder.container(keyedBy: Label.self)
-                key = try? labels.decode(String.self, forKey: labels.contains(.tenantKey) ? .tenantKey : .key)
-                device = try? labels.decode(
-                    String.self, forKey: labels.contains(.tenantDevice) ? .tenantDevice : .device)
-                generation = try? labels.decode(Int.self, forKey: .generation)
-                hasNonce = labels.contains(.nonce)
+                tenant = claims["tenant"] == nil ? nil : try claims.required("tenant", \.string)
+                scope = claims["scope"] == nil ? nil : try claims.required("scope", \.string)
+                // Older nodes must not take a tenant's device for an ordinary one: they would renew its token without
+                // the tenant. So it has other names.
+                key = (claims["tenant_key"] ?? claims["key"])?.string
+                device = (claims["tenant_device"] ?? claims["device"])?.string
+                generation = claims["generation"]?.integer
+                hasNonce = claims["nonce"] != nil
             }
         }
 
         /// A single string or a list (RFC 7519 4.1.3).
-        package struct Audience: Decodable {
+        package struct Audience {
             package let values: [String]
 
-            package init(from decoder: any Decoder) throws {
-                let container = try decoder.singleValueContainer()
-                if let one = try? container.decode(String.self) {
-                    values = [one]
-                } else {
-                    values = try container.decode([String].self)
-                }
+            init?(_ json: JSONValue) {
+                guard let values = json.string.map({ [$0] }) ?? json.strings else { return nil }
+                self.values = values
             }
         }
-
-        private enum Name: String, CodingKey, CaseIterable { case exp, nbf, aud, iss, piko }
-        /// Names that permit nothing, so a token is valid whatever they contain.
-        private enum Label: String, CodingKey { case sub, jti, iat }
 
         package let exp: Double?
         let nbf: Double?
@@ -88,17 +73,17 @@ package struct JOSEText {
         let jti: String?
         package let iat: Double?
 
-        package init(from decoder: any Decoder) throws {
-            let claims = try Spelling.container(decoder, Name.self)
-            exp = try claims.decodeIfPresent(Double.self, forKey: .exp)
-            nbf = try claims.decodeIfPresent(Double.self, forKey: .nbf)
-            aud = try claims.decodeIfPresent(Audience.self, forKey: .aud)
-            iss = try claims.decodeIfPresent(String.self, forKey: .iss)
-            piko = try claims.decodeIfPresent(Piko.self, forKey: .piko)
-            let labels = try decoder.container(keyedBy: Label.self)
-            sub = try? labels.decode(String.self, forKey: .sub)
-            jti = try? labels.decode(String.self, forKey: .jti)
-            iat = try? labels.decode(Double.self, forKey: .iat)
+        fileprivate init(_ json: JSONValue?) throws(ClaimSet.Invalid) {
+            let claims = try ClaimSet(json, spelledExactly: ["exp", "nbf", "aud", "iss", "piko"])
+            exp = try claims.optional("exp", \.finiteNumber)
+            nbf = try claims.optional("nbf", \.finiteNumber)
+            aud = try claims.optional("aud", Audience.init)
+            iss = try claims.optional("iss", \.string)
+            piko = try claims.optional("piko") { try? Piko($0) }
+            // These permit nothing, so a token is valid whatever they contain.
+            sub = claims["sub"]?.string
+            jti = claims["jti"]?.string
+            iat = claims["iat"]?.finiteNumber
         }
     }
 
@@ -106,30 +91,46 @@ package struct JOSEText {
     /// Header and payload as received, including the dot between them.
     let signed: [UInt8]
     let signature: [UInt8]
-    /// Empty if it must not be decoded. The token then has no claims, and is invalid.
     private let payload: [UInt8]
+
+    /// nil if the payload is not JSON, or must not be decoded. The token then has no claims, and is invalid.
+    private(set) lazy var json: JSONValue? = Self.parse(payload)
+    /// nil if there are no claims, or if a claim has the wrong type.
+    package private(set) lazy var claims: Claims? = try? Claims(json)
 
     /// Returns nil if the token does not have three parts in base64url, or if its header is invalid or requires
     /// extensions.
     package init?(_ token: [UInt8]) {
-        let parts = token.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
-        guard parts.count == 3, parts[0].count <= Self.headerLimit, let head = Base64URL.decode(parts[0]),
-            let payload = Base64URL.decode(parts[1]),
-            let signature = Base64URL.decode(parts[2]), !signature.isEmpty, Self.isCheapToDecode(head)
+        let dot = UInt8(ascii: ".")
+        guard let first = token.firstIndex(of: dot), let last = token.lastIndex(of: dot), first < last,
+            first <= Self.headerLimit, let head = Base64URL.decode(token[..<first]),
+            let payload = Base64URL.decode(token[(first + 1)..<last]),
+            let signature = Base64URL.decode(token[(last + 1)...]), !signature.isEmpty,
+            let header = try? Header(Self.parse(head))
         else { return nil }
-        guard let header = try? JSONDecoder().decode(Header.self, from: Data(head)), header.crit == nil else {
-            return nil
-        }
         self.header = header
-        self.payload = Self.isCheapToDecode(payload) ? payload : []
+        self.payload = payload
         self.signature = signature
-        signed = Array(token[..<parts[1].endIndex])
+        signed = Array(token[..<last])
     }
 
-    /// `JSONDecoder` hashes all names as strings, and would also read UTF-16, in which this check finds no marks. A
-    /// token is UTF-8 (RFC 7519 7.2).
+    private static func parse(_ json: [UInt8]) -> JSONValue? {
+        isCheapToDecode(json) ? JSONValue(parsingClaims: json) : nil
+    }
+
+    /// Comparing a string sorts its combining marks. A token is UTF-8 (RFC 7519 7.2); in UTF-16, which `JSONDecoder`
+    /// would read, this check would find no marks.
     private static func isCheapToDecode(_ json: [UInt8]) -> Bool {
-        if json.allSatisfy({ $0 > 0 && $0 < 0x80 && $0 != UInt8(ascii: "\\") }) { return true }
+        // Without a branch, so that the compiler vectorizes it.
+        var (zeros, unusual): (UInt32, UInt32) = (0, 0)
+        json.withUnsafeBufferPointer { bytes in
+            for byte in bytes {
+                zeros &+= byte == 0 ? 1 : 0
+                unusual &+= UInt32(byte >> 7) &+ (byte == UInt8(ascii: "\\") ? 1 : 0)
+            }
+        }
+        guard zeros == 0 else { return false }
+        guard unusual > UntrustedText.maxRunOfMarks else { return true }
 
         var rest = String(decoding: json, as: UTF8.self).unicodeScalars[...]
         let unescaped = AnyIterator<Unicode.Scalar> {
@@ -140,7 +141,7 @@ package struct JOSEText {
             // A surrogate may be half of a mark.
             return value.flatMap { Unicode.Scalar($0) } ?? "\u{301}"
         }
-        return !json.contains(0) && !UntrustedText.hasLongRunOfMarks(unescaped)
+        return !UntrustedText.hasLongRunOfMarks(unescaped)
     }
 
     /// The claim `piko.tenant` of a token that is not verified yet. It only selects the keys.
@@ -148,34 +149,6 @@ package struct JOSEText {
 
     /// Other claims than those of `claims`; nil if they do not have this form.
     package func claims<Others: Decodable>(as type: Others.Type) -> Others? {
-        try? JSONDecoder().decode(type, from: Data(payload))
+        Self.isCheapToDecode(payload) ? try? JSONDecoder().decode(type, from: Data(payload)) : nil
     }
-
-    /// nil if there are no claims, or if a claim has the wrong type.
-    package var claims: Claims? {
-        guard let claims = try? JSONDecoder().decode(Claims.self, from: Data(payload)) else { return nil }
-        return [claims.exp, claims.nbf].allSatisfy { $0?.isFinite ?? true } ? claims : nil
-    }
-}
-
-/// Checks the spelling of claim names. Piko 0.9 ignores their case, but names are case-sensitive (RFC 7519 4). A token
-/// with the claim `Piko` would restrict its bearer in Piko 0.9 and permit everything here, so such tokens are rejected.
-private enum Spelling {
-    /// Returns the decoder's values for these names. Throws if another name differs from one of them only in case.
-    static func container<Name: CodingKey & CaseIterable>(_ decoder: any Decoder, _: Name.Type) throws
-        -> KeyedDecodingContainer<Name>
-    {
-        let known = Set(Name.allCases.map(\.stringValue))
-        let misspelt = try decoder.container(keyedBy: ClaimName.self).allKeys.first {
-            !known.contains($0.stringValue) && known.contains(folded($0.stringValue))
-        }
-        if let misspelt {
-            throw DecodingError.dataCorrupted(
-                .init(codingPath: decoder.codingPath, debugDescription: "another case: \(misspelt.stringValue)"))
-        }
-        return try decoder.container(keyedBy: Name.self)
-    }
-
-    /// Converts to upper case first, because the long s and the Kelvin sign then become s and k, as in Piko 0.9.
-    private static func folded(_ name: String) -> String { name.uppercased().lowercased() }
 }

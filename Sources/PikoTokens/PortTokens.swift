@@ -37,6 +37,8 @@ package final class PortTokens: Sendable {
     private let changes = Count()
     private let counters: TokenCounters
     private let lastFailure = Reason()
+    /// One for all loops, so that its size does not depend on their number. `version` is that of its entries.
+    private let verified: Mutex<(tokens: TokenCache, version: UInt64)>
 
     private final class Reason: Sendable {
         let text = Mutex("")
@@ -60,6 +62,9 @@ package final class PortTokens: Sendable {
         callers = port == "upstream" ? nil : SigningSecretUsageTracker()
         self.sources = sources
         self.counters = counters
+        // Only clients come in tens of thousands and send their tokens again and again.
+        let limit = port == "proxy" ? SystemLimits.current.tokenCache : SystemLimits.current.tokenCache / 12
+        verified = Mutex((TokenCache(bytes: limit), 0))
         install(try make(auth, tenants, areForPeople: areForPeople, workloads: workloads))
     }
 
@@ -79,20 +84,42 @@ package final class PortTokens: Sendable {
     /// If tenants are configured, every client must name one, in `x-piko-tenant-id` or in its token. Tenants of the
     /// shared table use the port's own keys. A workload names no tenant.
     func authority(tenant: String, token: [UInt8] = []) throws(TokenFault) -> TokenAuthority {
+        try authority(tenant: tenant, text: JOSEText(token))
+    }
+
+    func authority(tenant: String, text: JOSEText?) throws(TokenFault) -> TokenAuthority {
         let current = authorities.withLock { $0 }
-        if tenant.isEmpty, let authority = try current.workloads.authority(for: token, others: current.required) {
+        if tenant.isEmpty, let authority = try current.workloads.authority(for: text, others: current.required) {
             return authority
         }
         if tenant.isEmpty, current.tenants.isEmpty {
             guard let own = current.own else { throw .invalid }
             return own
         }
-        let claimed = JOSEText.claimedTenant(of: token)
+        let claimed = text?.claims?.piko?.tenant
         // The keys of a configured tenant are valid for its own id only.
         if let claimed, !tenant.isEmpty, !claimed.utf8.elementsEqual(tenant.utf8) { throw .invalid }
         let id = Array((claimed ?? tenant).utf8)
         guard let found = current.tenants[id] ?? (claimed == nil ? nil : current.own) else { throw .unknownTenant }
         return found
+    }
+
+    /// Returns what a token grants if it was verified at this version.
+    func cachedGrant(of token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, version: UInt64, now: WallTime)
+        -> TokenGrant?
+    {
+        verified.withLock { $0.version == version ? $0.tokens.find(token, tenant: tenant, now: now) : nil }
+    }
+
+    /// - Parameter version: the version before the token's authority was chosen.
+    func cache(_ grant: TokenGrant, of token: [UInt8], tenant: [UInt8], version: UInt64) {
+        verified.withLock { cache in
+            if version > cache.version {
+                cache.tokens.clear()
+                cache.version = version
+            }
+            if version == cache.version { cache.tokens.keep(token, tenant: tenant, grant) }
+        }
     }
 
     /// Lets vouchers replace signatures, except for tenants with keys of their own. Call it before the port opens.

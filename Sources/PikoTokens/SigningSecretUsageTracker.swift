@@ -30,7 +30,7 @@ package final class SigningSecretUsageTracker: Sendable {
 
     func record(_ bearer: TokenIdentifiers, now: WallTime) {
         guard let signer = bearer.signer, !bearer.name.hasPrefix(Self.localPrefix) else { return }
-        let caller = Caller(name: String(bearer.name.prefix(255)), tenant: bearer.tenant ?? "")
+        let caller = Caller(name: bearer.shortName, tenant: bearer.tenant ?? "")
         state.withLock { state in
             if state.recent.count >= Self.maxRecent { state.older = exchange(&state.recent, with: [:]) }
             state.recent[caller] = (signer, now)

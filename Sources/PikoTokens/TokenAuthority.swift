@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Verifies tokens for one section of the configuration, on its own queue and not on the loops. If a token's key is
-// unknown, the token waits while the key set is read again. Any thread. Each loop caches the answers itself
-// (TokenGate).
+// Verifies tokens for one section of the configuration, on its own queue unless that is cheaper on the loop. If a
+// token's key is unknown, the token waits while the key set is read again. Any thread. TokenGate caches the answers.
 
 import Dispatch
 import PikoCore
@@ -53,6 +52,9 @@ final class TokenAuthority: Sendable {
     /// Maximum number of tokens waiting to be verified, and of tokens waiting for a key set. The queue verifies this
     /// many in a few seconds.
     private static let most = 4096
+
+    /// Up to this length, verifying an HMAC costs a loop less than handing the token to the queue and back.
+    private static let maxShortBytes = 2048
 
     let name: String
     let configuration: AuthConfiguration
@@ -115,6 +117,16 @@ final class TokenAuthority: Sendable {
         }
         judgeSoon()
         return number
+    }
+
+    /// Verifies a short token with an HMAC on the calling thread. Returns nil if the token needs `ask`.
+    func verifyIfCheap(_ token: [UInt8], text: JOSEText?, now: WallTime) -> Result<TokenGrant, TokenFault>? {
+        guard token.count <= Self.maxShortBytes, let text, text.header.alg.hasPrefix("HS") else { return nil }
+        switch state.withLock({ $0.verifier }).judge(token, text: text, now: now) {
+        case .granted(let grant): return .success(grant)
+        case .refused(let fault): return .failure(fault)
+        case .unknownKey: return nil
+        }
     }
 
     /// Cancels a job; its token is not verified.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The token cache of one port on one loop, and the requests that wait for a verdict. Loop-confined. It passes tokens to
-// the port's authorities for verification, and clears its cache when they have changed. A valid token only says who is
-// asking; Permissions decides.
+// Checks the tokens of one port on one loop, and holds the requests that wait for a verdict. Loop-confined. It passes
+// tokens that are not cached to the port's authorities. A valid token only says who is asking; Permissions decides.
 
 import PikoCore
 import PikoEngine
@@ -50,7 +49,9 @@ package struct UnverifiedToken {
 /// The answer to a request's token.
 package enum TokenAnswer {
     case granted(CheckedToken)
+    /// Refused before any verification.
     case refused(TokenFault)
+    case failedVerification(TokenFault)
     case unverified(UnverifiedToken)
 }
 
@@ -72,11 +73,10 @@ package final class TokenGate {
 
     package let tokens: PortTokens
     private let mail: LoopBound<Mailbox>
-    private var cache = TokenCache()
     /// The last token that was found in the cache. A stream carries one request, so it has no previous one.
     private var recent: CheckedToken?
     /// Tokens that have expired, which their owners may send again and again.
-    private var former = TokenCache(entries: 256, bytes: 256 << 10)
+    private var former = TokenCache(bytes: 512 << 10)
     private var version: UInt64 = 0
     private var waits: [UInt64: Wait] = [:]
     private var isRotating = false
@@ -117,17 +117,23 @@ package final class TokenGate {
                 if isRotating || now >= grant.warningStart { recordUse(of: grant, now: now) }
                 return .granted(known)
             }
-            if let grant = cache.find(presented.token, tenant: presented.tenant, now: now) {
+            let cached = tokens.cachedGrant(of: presented.token, tenant: presented.tenant, version: version, now: now)
+            if let grant = cached {
                 if isRotating || now >= grant.warningStart { recordUse(of: grant, now: now) }
                 let checked = CheckedToken(presented.field, Array(presented.value), grant: grant, version: version)
                 if presented.tenant.isEmpty { recent = checked }
                 return .granted(checked)
             }
             let (tenant, token) = (String(decoding: presented.tenant, as: UTF8.self), Array(presented.token))
-            return .unverified(
-                UnverifiedToken(
-                    field: presented.field, value: Array(presented.value), token: token, tenant: tenant,
-                    authority: try tokens.authority(tenant: tenant, token: token), version: version))
+            let text = JOSEText(token)
+            let unverified = UnverifiedToken(
+                field: presented.field, value: Array(presented.value), token: token, tenant: tenant,
+                authority: try tokens.authority(tenant: tenant, text: text), version: version)
+            switch unverified.authority.verifyIfCheap(token, text: text, now: now).map({ settle(unverified, $0) }) {
+            case .success(let checked): return .granted(checked)
+            case .failure(let fault): return .failedVerification(fault)
+            case nil: return .unverified(unverified)
+            }
         } catch {
             return .refused(error)
         }
@@ -169,7 +175,12 @@ package final class TokenGate {
         switch fault {
         case .expired: return formerGrant(head)?.bearer
         case .revoked, .removedTenant, .notPermitted, .missingClaim:
-            return head.sentToken.flatMap { cache.find($0.token, tenant: $0.tenant) }?.bearer
+            guard let (token, tenant) = head.sentToken else { return nil }
+            return token.withUnsafeBytes { token in
+                tenant.withUnsafeBytes {
+                    tokens.cachedGrant(of: token, tenant: $0, version: version, now: .distantPast)
+                }
+            }?.bearer
         default: return nil
         }
     }
@@ -227,7 +238,7 @@ package final class TokenGate {
         if unverified.version != version { forget(unverified.version) }
         tokens.visitors.record(grant.bearer)
         tokens.recordUse(of: grant, now: WallTime.now)
-        cache.keep(unverified.token, tenant: Array(unverified.tenant.utf8), grant)
+        tokens.cache(grant, of: unverified.token, tenant: Array(unverified.tenant.utf8), version: unverified.version)
     }
 
     private func recordUse(of grant: TokenGrant, now: WallTime) {
@@ -239,7 +250,6 @@ package final class TokenGate {
         isRotating = tokens.isRotating
         self.version = version
         recent = nil
-        cache.clear()
         former.clear()
     }
 }

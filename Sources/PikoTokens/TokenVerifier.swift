@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Judges one token by a fixed set of keys and rules: first the signature, then the claims. A value, any thread. A
-// judgement takes 30 µs to 1 ms of CPU time, so do not call it on a loop that serves clients.
+// Judges one token by a fixed set of keys and rules: first the signature, then the claims. A value, any thread. With a
+// public key, a judgement takes 30 µs to 1 ms of CPU time, so do not call it on a loop that serves clients.
 
 import PikoCore
 
@@ -29,7 +29,12 @@ package struct TokenVerifier: Sendable {
 
     /// - Parameter now: nil for the time when the token was valid.
     package func judge(_ token: [UInt8], now: WallTime?) -> Verdict {
-        guard let text = JOSEText(token) else { return .refused(.invalid) }
+        judge(token, text: JOSEText(token), now: now)
+    }
+
+    /// - Parameter text: the parsed token; nil if it is malformed.
+    func judge(_ token: [UInt8], text: JOSEText?, now: WallTime?) -> Verdict {
+        guard let text else { return .refused(.invalid) }
         if let workloads { return judge(token, text: text, among: workloads, now: now) }
 
         let own = ownKeys?.check(text) ?? .bad

@@ -16,10 +16,10 @@ struct WorkloadAuthorities: Sendable {
     var authorities: [WorkloadIdentity: TokenAuthority] = [:]
 
     /// Returns nil if the token is for one of `others`, the port's remaining authorities.
-    func authority(for token: [UInt8], others: @autoclosure () -> [TokenAuthority]) throws(TokenFault)
+    func authority(for text: JOSEText?, others: @autoclosure () -> [TokenAuthority]) throws(TokenFault)
         -> TokenAuthority?
     {
-        guard let claims = matcher.claims(of: token) else { return nil }
+        guard let claims = matcher.claims(in: text) else { return nil }
         guard matcher.listsIssuer(of: claims) else {
             guard otherIssuers.contains([]) || otherIssuers.contains(Array(claims.iss.utf8)) else {
                 throw .unlistedIssuer

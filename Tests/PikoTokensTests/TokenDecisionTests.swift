@@ -174,9 +174,10 @@ struct TokenDecisionTests {
 
     @Test("cache: tenant names count towards its size")
     func boundedTenants() throws {
-        var cache = TokenCache(entries: 1000, bytes: 400)
+        var cache = TokenCache(bytes: 10 * TokenCache.entryOverhead)
         for number in 0..<10 {
-            cache.keep([UInt8(number)], tenant: [UInt8](repeating: 0, count: 150), try grant(rules(), []))
+            let tenant = [UInt8](repeating: 0, count: 2 * TokenCache.entryOverhead)
+            cache.keep([UInt8(number)], tenant: tenant, try grant(rules(), []))
         }
         #expect(cache.count <= 3)
     }
@@ -196,7 +197,7 @@ struct TokenDecisionTests {
 
     @Test("cache: the number of tokens and their size are limited, and recently used ones stay")
     func bounded() throws {
-        var cache = TokenCache(entries: 8, bytes: 400)
+        var cache = TokenCache(bytes: 9 * TokenCache.entryOverhead)
         let known = try grant(rules(), [])
         cache.keep(Array("used".utf8), tenant: [], known)
         for number in 0..<1000 {
@@ -204,7 +205,38 @@ struct TokenDecisionTests {
             #expect(cache.count <= 8)
             #expect(find(&cache, "used") === known)
         }
-        for number in 0..<10 { cache.keep([UInt8](repeating: UInt8(number), count: 150), tenant: [], known) }
+        for number in 0..<10 { cache.keep([UInt8](repeating: UInt8(number), count: 2048), tenant: [], known) }
         #expect(cache.count <= 3)
+    }
+
+    /// Sends each token in turn, several times. Returns the share of the last round that was cached.
+    private func hitRate(_ cache: inout TokenCache, users: Int, rounds: Int) throws -> Double {
+        let known = try grant(rules(), [])
+        var hits = 0
+        for _ in 0..<rounds {
+            hits = 0
+            for user in 0..<users {
+                guard find(&cache, "token-\(user)") == nil else {
+                    hits += 1
+                    continue
+                }
+                cache.keep(Array("token-\(user)".utf8), tenant: [], known)
+            }
+        }
+        return Double(hits) / Double(users)
+    }
+
+    @Test("cache: it grows for tokens that return, but not for those that are used once")
+    func growth() throws {
+        var (once, again) = (TokenCache(bytes: 48 << 20), TokenCache(bytes: 48 << 20))
+        _ = try hitRate(&once, users: 20_000, rounds: 1)
+        #expect(once.count <= 4_096)
+        #expect(try hitRate(&again, users: 20_000, rounds: 6) > 0.98)
+    }
+
+    @Test("cache: with a tenth more users than it holds, most are still found")
+    func overfull() throws {
+        var cache = TokenCache(bytes: 1_000 * TokenCache.entryOverhead)
+        #expect(try hitRate(&cache, users: 1_100, rounds: 6) > 0.7)
     }
 }

@@ -15,7 +15,10 @@ import Testing
     private static let first = "the first secret, and it is a long one"
     private static let second = "the second secret, longer than the first"
 
-    private func token(_ secret: String) -> String { TestToken.signed(#"{"alg":"HS256"}"#, "{}", secret: secret) }
+    /// By default too long to be verified on the loop.
+    private func token(_ secret: String, padding: Int = 2_000) -> String {
+        TestToken.signed(#"{"alg":"HS256"}"#, "{\(String(repeating: " ", count: padding))}", secret: secret)
+    }
 
     private func auth(_ secret: String) -> AuthConfiguration {
         var auth = AuthConfiguration()
@@ -39,6 +42,20 @@ import Testing
         stage.ask(good)
         #expect(stage.verdict() == "granted")
         #expect(stage.outcome(good) == "granted", "what the keys in force let in is remembered")
+        stage.end()
+    }
+
+    @Test("gate: only short tokens with an HMAC are verified on the loop, by the keys in force")
+    func onTheLoop() throws {
+        let stage = try GateStage(auth(Self.first))
+        let short = token(Self.first, padding: 0)
+        #expect(stage.outcome(short) == "granted" && stage.outcome(token(Self.second, padding: 0)) == "invalid")
+        #expect(stage.outcome(token(Self.first)) == "unverified")
+        #expect(stage.outcome(TestToken.signed(#"{"alg":"RS256"}"#, "{}", secret: Self.first)) == "unverified")
+
+        let next = try stage.tokens.make(auth(Self.second))
+        stage.loop.sync { stage.tokens.adopt(next, on: stage.loop) }
+        #expect(stage.outcome(short) == "invalid")
         stage.end()
     }
 
@@ -173,7 +190,7 @@ private final class GateStage: Sendable {
     static func outcome(_ gate: TokenGate, _ token: String, _ tenant: String = "") -> String {
         switch admit(gate, token, tenant) {
         case .granted: "granted"
-        case .refused(let fault): fault.label
+        case .refused(let fault), .failedVerification(let fault): fault.label
         case .unverified: "unverified"
         }
     }

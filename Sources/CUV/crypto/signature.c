@@ -10,11 +10,11 @@
 #include <openssl/ec.h>
 #include <openssl/err.h>
 #include <openssl/evp.h>
-#include <openssl/hmac.h>
 #include <openssl/param_build.h>
 #include <openssl/pem.h>
 #include <openssl/rsa.h>
 #include <openssl/x509.h>
+#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -231,14 +231,39 @@ size_t cuv_hash(cuv_digest digest, const uint8_t *text, size_t text_count, uint8
     return EVP_Digest(text, text_count, out, &length, digest_of(digest), NULL) == 1 ? length : 0;
 }
 
+// One for each cuv_digest. Looking up the algorithms by name, as HMAC() does, costs several times a token's digest.
+static EVP_MAC_CTX *hmac_templates[CUV_SHA512 + 1];
+
+static void create_hmac_templates(void) {
+    EVP_MAC *hmac = EVP_MAC_fetch(NULL, "HMAC", NULL);
+    for (cuv_digest digest = CUV_SHA256; hmac && digest <= CUV_SHA512; digest++) {
+        char *name = (char *)EVP_MD_get0_name(digest_of(digest));
+        OSSL_PARAM parameters[] = {
+            OSSL_PARAM_construct_utf8_string(OSSL_MAC_PARAM_DIGEST, name, 0), OSSL_PARAM_construct_end()};
+        EVP_MAC_CTX *context = EVP_MAC_CTX_new(hmac);
+        // OpenSSL 3.0 copies only a context that has a key.
+        if (context && EVP_MAC_init(context, (const uint8_t *)"", 0, parameters) == 1) hmac_templates[digest] = context;
+        else EVP_MAC_CTX_free(context);
+    }
+    EVP_MAC_free(hmac);
+}
+
 size_t cuv_hmac(
     cuv_digest digest, const uint8_t *secret, size_t secret_count, const uint8_t *text, size_t text_count,
     uint8_t *out) {
-    unsigned int length = 0;
-    if (secret_count > INT_MAX) return 0;
-    // OpenSSL would use the key of the previous call if the pointer were NULL.
-    const void *key = secret_count > 0 ? (const void *)secret : "";
-    return HMAC(digest_of(digest), key, (int)secret_count, text, text_count, out, &length) ? length : 0;
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, create_hmac_templates);
+    if (secret_count > INT_MAX || !hmac_templates[digest]) return 0;
+
+    // OpenSSL would keep the template's key if the pointer were NULL.
+    const uint8_t *key = secret_count > 0 ? secret : (const uint8_t *)"";
+    size_t length = 0;
+    EVP_MAC_CTX *context = EVP_MAC_CTX_dup(hmac_templates[digest]);
+    bool is_done = context && EVP_MAC_init(context, key, secret_count, NULL) == 1 &&
+                   EVP_MAC_update(context, text, text_count) == 1 &&
+                   EVP_MAC_final(context, out, &length, (size_t)EVP_MD_get_size(digest_of(digest))) == 1;
+    EVP_MAC_CTX_free(context);
+    return is_done ? length : 0;
 }
 
 bool cuv_equal(const uint8_t *a, const uint8_t *b, size_t count) {

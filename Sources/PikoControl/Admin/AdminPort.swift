@@ -87,7 +87,7 @@ final class AdminPort {
         }
         switch gate.admit(client.head) {
         case .granted(let token): then(grant(of: token))
-        case .refused(let fault): then(.failure(AdminRefusal(fault)))
+        case .refused(let fault), .failedVerification(let fault): then(.failure(AdminRefusal(fault)))
         case .unverified(let token):
             let ticket = gate.ask(token) { [self] in then($0.mapError { AdminRefusal($0) }.flatMap(grant(of:))) }
             client.onClose = { [gate] in gate.cancel(ticket) }

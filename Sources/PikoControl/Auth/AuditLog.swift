@@ -23,8 +23,10 @@ struct RepeatedEventThrottle {
     func isUntracked(_ what: String) -> Bool { last[what] == nil }
 
     /// Counts an event. If a line is due, returns the occurrences since the last line, including this one.
-    mutating func countOccurrence(_ what: String, of owner: FairShareOwner = .unknown, now: WallTime) -> Int? {
-        guard let before = last[what] else {
+    mutating func countOccurrence(
+        _ what: String, of owner: @autoclosure () -> FairShareOwner = .unknown, now: WallTime
+    ) -> Int? {
+        guard let index = last.index(forKey: what) else {
             if last.count >= Self.maxSubjects, now >= nextSweep {
                 nextSweep = now + .minutes(1)
                 for (old, line) in last where now >= line.time + Self.repeatInterval {
@@ -33,7 +35,7 @@ struct RepeatedEventThrottle {
                 }
             }
 
-            switch slots.admit(what, of: owner, limit: Self.maxSubjects) {
+            switch slots.admit(what, of: owner(), limit: Self.maxSubjects) {
             case .refused: return nil
             case .displaced(let other): last[other] = nil
             case .added: break
@@ -42,8 +44,9 @@ struct RepeatedEventThrottle {
             return 1
         }
 
+        let before = last.values[index]
         guard now >= before.time + Self.repeatInterval else {
-            last[what] = (before.time, before.count + 1)
+            last.values[index].count += 1
             return nil
         }
         last[what] = (now, 0)
@@ -122,9 +125,9 @@ package final class AuditLog: Sendable {
     private func countOccurrence(
         of what: String, at endpoint: String, in repetitions: borrowing Mutex<RepeatedEventThrottle>
     ) -> Int? {
-        let owner = owners?.owner(of: endpoint) ?? .unknown
+        let now = WallTime.now.rounded(.down)
         let (count, isDropped) = repetitions.withLock {
-            ($0.countOccurrence(what, of: owner, now: WallTime.now.rounded(.down)), $0.isUntracked(what))
+            ($0.countOccurrence(what, of: owners?.owner(of: endpoint) ?? .unknown, now: now), $0.isUntracked(what))
         }
         if isDropped { log.recordLimitReached(.auditSubjects) }
         return count

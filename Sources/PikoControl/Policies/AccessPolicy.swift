@@ -123,10 +123,9 @@ final class AccessPolicy: Policy {
             !foreignTokens.contains(value, version: gate.tokens.version)
         else { return passToHTTPServices() }
 
-        if case .failure(let fault)? = request.lookupResult(TokenGate.Verdict.self, of: self), fault.status != 503 {
-            foreignTokens.record(value)
-        }
-        return decideByToken(request, attempt: visit, decision: decision, deniedUser: nil) { _ in passToHTTPServices() }
+        return decideByToken(
+            request, attempt: visit, decision: decision, deniedUser: nil, onRefusal: { _ in passToHTTPServices() },
+            onFailedVerification: { if $0.status != 503 { foreignTokens.record(value) } })
     }
 
     /// Applies a verdict that was reached without a token.
@@ -244,16 +243,20 @@ final class AccessPolicy: Policy {
     private func decideByToken(
         _ request: any PolicyInput, attempt visit: AccessAttempt, decision: AccessEvaluator<Revocations>,
         deniedUser person: SSOIdentity?,
-        onRefusal otherwise: (AccessRefusal) -> PolicyDecision
+        onRefusal otherwise: (AccessRefusal) -> PolicyDecision, onFailedVerification: (TokenFault) -> Void = { _ in }
     ) -> PolicyDecision {
         var verdict = TokenGate.Verdict.failure(.missing)
         if decision.rule?.admitsTokens ?? false, bearerLoginToken(in: request) == nil {
             if let finding = request.lookupResult(TokenGate.Verdict.self, of: self) {
                 verdict = finding
+                if case .failure(let fault) = finding { onFailedVerification(fault) }
             } else {
                 switch checkToken(of: request) {
                 case .granted(let checked): verdict = .success(checked)
                 case .refused(let fault): verdict = .failure(fault)
+                case .failedVerification(let fault):
+                    verdict = .failure(fault)
+                    onFailedVerification(fault)
                 case .unverified(let token): return .wait(gate.makeVerificationLookup(for: token))
                 }
             }

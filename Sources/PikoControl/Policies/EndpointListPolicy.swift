@@ -40,7 +40,7 @@ struct EndpointListPolicy: Policy {
         }
         switch gate.admit(head) {
         case .granted(let checked): return decide(by: .success(checked), about: request)
-        case .refused(let fault): return decide(by: .failure(fault), about: request)
+        case .refused(let fault), .failedVerification(let fault): return decide(by: .failure(fault), about: request)
         case .unverified(let token): return .wait(gate.makeVerificationLookup(for: token))
         }
     }

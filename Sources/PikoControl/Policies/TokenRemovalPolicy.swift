@@ -59,6 +59,7 @@ final class TokenRemovalPolicy: Policy {
         switch checkToken(in: value) {
         case .granted(let checked): return apply(.success(checked), field: value, to: request)
         case .refused(.unlistedIssuer): return apply(.failure(.unlistedIssuer), field: value, to: request)
+        case .failedVerification(let fault): return apply(.failure(fault), field: value, to: request)
         case .refused: return removeOwnToken(from: request)
         case .unverified(let token): return .wait(gate.makeVerificationLookup(for: token))
         }

@@ -34,6 +34,7 @@ final class ServerPhases: RequestPhases {
     }
 
     private var lastVisit: Visit?
+    private var lastAddressText = ""
 
     init(of server: ServerLoop? = nil) {
         self.server = server
@@ -248,10 +249,10 @@ final class ServerPhases: RequestPhases {
             user: user, workload: client.checked?.grant?.bearer.workload, endpoint: client.endpoint,
             address: client.request.client.host)
         guard visit != lastVisit else { return }
+        if visit.address != lastVisit?.address { lastAddressText = client.request.client.text }
         lastVisit = visit
         node?.audit.recordAccess(
-            "uses", name: visit.user, workload: visit.workload, at: visit.endpoint,
-            from: visit.address.map { "\($0)" } ?? "")
+            "uses", name: visit.user, workload: visit.workload, at: visit.endpoint, from: lastAddressText)
     }
 
     func recordServiceFailure(of client: ClientConnection) {

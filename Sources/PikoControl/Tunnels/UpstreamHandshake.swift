@@ -180,7 +180,7 @@ final class UpstreamHandshake: ConnectionHandler {
         case .granted(let checked):
             grant = checked.grant
             return .success(())
-        case .refused(let fault): return .failure(fault)
+        case .refused(let fault), .failedVerification(let fault): return .failure(fault)
         case .unverified(let token):
             wait(for: gate.makeVerificationLookup(for: token))
             return nil

@@ -8,9 +8,17 @@ public struct PrincipalName: Hashable, Sendable {
     /// The original text. It is ignored in comparisons.
     public let spelling: String
 
-    public init(_ name: some StringProtocol) {
-        spelling = String(name)
-        text = String(decoding: name.trimmed.utf8.map(TokenList.lower), as: UTF8.self)
+    public init(_ name: Substring) { self.init(String(name)) }
+
+    public init(_ name: String) {
+        spelling = name
+        // Each new token has several names, and trimming by characters is slow.
+        var name = name
+        let (isVisibleASCII, hasUpperCase) = name.withUTF8 { bytes in
+            (bytes.allSatisfy { $0 &- 0x21 < 0x5E }, bytes.contains { TokenList.lower($0) != $0 })
+        }
+        let trimmed = isVisibleASCII ? name : name.trimmed
+        text = hasUpperCase ? String(decoding: trimmed.utf8.map(TokenList.lower), as: UTF8.self) : trimmed
     }
 
     public static func == (one: PrincipalName, other: PrincipalName) -> Bool { one.text == other.text }

@@ -151,7 +151,7 @@ public final class TokenGrant: Sendable {
         self.end = end
         warningStart = TokenExpiryWarning.start(expiry: end, issuedAt: bearer.issuedAt, firstSeen: now ?? end)
         token = claims.token
-        name = String((claims.bearer.subject ?? "").prefix(255))
+        name = claims.bearer.subject == nil ? "" : claims.bearer.shortName
         identity = nil
         identityLines = ""
         disconnect = rules.disconnectsAtExpiry ? end : .distantFuture

@@ -34,6 +34,9 @@ public struct TokenIdentifiers: Equatable, Sendable {
     /// The name that status pages show.
     public var name: String { subject ?? tokenID }
 
+    /// The first 255 characters of `name`.
+    public var shortName: String { name.utf8.count <= 255 ? name : String(name.prefix(255)) }
+
     /// The id of a device's enrolment key, or else that of the token itself.
     public var firstKey: String { key ?? tokenID }
 

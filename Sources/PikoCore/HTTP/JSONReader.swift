@@ -13,6 +13,19 @@ extension JSONValue {
         self = value
     }
 
+    /// Parses the header or the claims of a token. A claim that piko does not read must not invalidate the token, and
+    /// invalid Unicode must never be repaired into another name. So a malformed string or number, or an object with a
+    /// malformed name, becomes a value of no type. Trailing commas and a byte order mark are allowed.
+    public init?(parsingClaims bytes: [UInt8]) {
+        let value = bytes.withUnsafeBytes { bytes in
+            let start = bytes.starts(with: [0xEF, 0xBB, 0xBF]) ? 3 : 0
+            var reader = JSONReader(bytes: bytes, isToken: true, offset: start)
+            return reader.parseDocument()
+        }
+        guard let value else { return nil }
+        self = value
+    }
+
     /// The first field of an object with this name.
     public subscript(name: String) -> JSONValue? {
         guard case .object(let fields) = self else { return nil }
@@ -34,10 +47,13 @@ extension JSONValue {
 
 private struct JSONReader {
     private static let maxDepth = 64
+    private static let maxTokenDepth = 512
+    private static var malformed: JSONValue { .literal("") }
     private static let quote = UInt8(ascii: "\"")
     private static let backslash = UInt8(ascii: "\\")
 
     let bytes: UnsafeRawBufferPointer
+    var isToken = false
     var offset = 0
 
     /// The next byte, or 0 at the end of the input. A 0 is invalid everywhere in JSON.
@@ -71,16 +87,19 @@ private struct JSONReader {
     }
 
     private mutating func parseValue(depth: Int) -> JSONValue? {
-        guard depth < Self.maxDepth else { return nil }
         skipSpace()
+        let nests = next == UInt8(ascii: "{") || next == UInt8(ascii: "[")
+        guard isToken ? depth < Self.maxTokenDepth || !nests : depth < Self.maxDepth else { return nil }
         switch Unicode.Scalar(next) {
-        case "\"": return parseString().map { .text($0) }
+        case "\"":
+            let start = offset
+            return parseString().map { .text($0) } ?? (skipMalformedString(at: start) ? Self.malformed : nil)
         case "{": return parseObject(depth: depth)
         case "[": return parseList(depth: depth)
         case "n": return consume(word: "null") ? JSONValue.null : nil
         case "t": return consume(word: "true") ? .flag(true) : nil
         case "f": return consume(word: "false") ? .flag(false) : nil
-        default: return parseNumber()
+        default: return isToken ? parseNumberOfToken() : parseNumber()
         }
     }
 
@@ -90,6 +109,7 @@ private struct JSONReader {
         if consumeAfterSpace("]") { return .list(values) }
 
         repeat {
+            if isToken, consumeAfterSpace("]") { return .list(values) }
             guard let value = parseValue(depth: depth + 1) else { return nil }
             values.append(value)
         } while consumeAfterSpace(",")
@@ -101,13 +121,45 @@ private struct JSONReader {
         var fields: [(String, JSONValue)] = []
         if consumeAfterSpace("}") { return .object(fields) }
 
+        if isToken { fields.reserveCapacity(depth == 0 ? 16 : 2) }
+        var hasMalformedName = false
+
         repeat {
-            guard let name = parseString(), consumeAfterSpace(":"), let value = parseValue(depth: depth + 1) else {
-                return nil
-            }
-            fields.append((name, value))
+            skipSpace()
+            if isToken, next == UInt8(ascii: "}") { break }
+            let start = offset
+            let name = parseString()
+            guard name != nil || skipMalformedString(at: start), consumeAfterSpace(":"),
+                let value = parseValue(depth: depth + 1)
+            else { return nil }
+            if let name { fields.append((name, value)) } else { hasMalformedName = true }
         } while consumeAfterSpace(",")
-        return consume("}") ? .object(fields) : nil
+        guard consume("}") else { return nil }
+        return hasMalformedName ? Self.malformed : .object(fields)
+    }
+
+    private mutating func skipMalformedString(at start: Int) -> Bool {
+        offset = start
+        guard isToken, consume("\"") else { return false }
+        while offset < bytes.count, next != Self.quote {
+            if !consume("\\") || !consume("u") {
+                offset += 1
+            } else {
+                guard !bytes[offset...].prefix(4).contains(Self.quote) else { return false }
+                offset += 4
+            }
+        }
+        return consume("\"")
+    }
+
+    private mutating func parseNumberOfToken() -> JSONValue? {
+        guard next == UInt8(ascii: "-") || next &- 0x30 < 10 else { return nil }
+        var number = parseNumber()
+        while next &- 0x30 < 10 || next | 0x20 == 0x65 || next == 0x2B || next == 0x2D || next == 0x2E {
+            number = nil
+            offset += 1
+        }
+        return number ?? Self.malformed
     }
 
     private mutating func parseNumber() -> JSONValue? {
@@ -137,13 +189,18 @@ private struct JSONReader {
         var result = ""
         while true {
             let start = offset
-            var byte = next
-            while byte >= 0x20, byte != Self.quote, byte != Self.backslash {
-                offset += 1
-                byte = next
+            var end = start
+            var allBits: UInt8 = 0
+            for byte in UnsafeRawBufferPointer(rebasing: bytes[start...]) {
+                if byte < 0x20 || byte == Self.quote || byte == Self.backslash { break }
+                allBits |= byte
+                end &+= 1
             }
+            offset = end
 
-            result += consumedText(from: start)
+            let text = consumedText(from: start)
+            if isToken, allBits >= 0x80, !text.utf8.elementsEqual(bytes[start..<end]) { return nil }
+            if result.isEmpty { result = text } else { result += text }
             if consume("\"") { return result }
             guard consume("\\"), let scalar = parseEscape() else { return nil }
             result.unicodeScalars.append(scalar)
@@ -166,7 +223,7 @@ private struct JSONReader {
         }
     }
 
-    /// A lone surrogate becomes U+FFFD.
+    /// A lone surrogate becomes U+FFFD, except in a token.
     private mutating func parseCodePoint() -> Unicode.Scalar? {
         guard let first = parseCodeUnit() else { return nil }
         let afterFirst = offset
@@ -174,7 +231,7 @@ private struct JSONReader {
             return Unicode.Scalar(0x10000 + ((first & 0x3FF) << 10 | second & 0x3FF))
         }
         offset = afterFirst
-        return Unicode.Scalar(first) ?? "\u{FFFD}"
+        return Unicode.Scalar(first) ?? (isToken ? nil : "\u{FFFD}")
     }
 
     private mutating func parseCodeUnit() -> UInt32? {

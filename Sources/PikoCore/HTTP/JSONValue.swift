@@ -2,7 +2,7 @@
 // JSON with fields in a fixed order, as in the original. JSONEncoder does not preserve the order. A plain value.
 
 /// A JSON value.
-public indirect enum JSONValue: Sendable {
+public enum JSONValue: Sendable {
     case null
     case text(String)
     case number(UInt64)

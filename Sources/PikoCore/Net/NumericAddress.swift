@@ -50,7 +50,10 @@ public struct NumericAddress: Hashable, Sendable, CustomStringConvertible {
 
     /// The address without brackets, in the canonical form (RFC 5952 4), as the system prints it.
     public var description: String {
-        if isIPv4 { return bytes.map(String.init).joined(separator: ".") }
+        if isIPv4 {
+            func part(_ shift: UInt64) -> String { String(UInt8(truncatingIfNeeded: low >> shift)) }
+            return part(24) + "." + part(16) + "." + part(8) + "." + part(0)
+        }
         let groups = (0..<8).map { String(UInt16(truncatingIfNeeded: value >> (112 - 16 * $0)), radix: 16) }
         var gap = 0..<0
         for start in groups.indices {

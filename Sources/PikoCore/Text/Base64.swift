@@ -22,15 +22,18 @@ package enum Base64URL {
     package static func encode(_ bytes: [UInt8]) -> String { alphabet.encode(bytes) }
 
     package static func decode(_ text: some Collection<UInt8>) -> [UInt8]? { alphabet.decode(Array(text)[...]) }
+
+    package static func decode(_ text: ArraySlice<UInt8>) -> [UInt8]? { alphabet.decode(text) }
 }
 
 private struct Base64Alphabet {
     private let digits: [UInt8]
-    private var values: [UInt8?] = Array(repeating: nil, count: 256)
+    /// Negative for other characters than digits.
+    private var values: [Int32] = Array(repeating: -1, count: 256)
 
     init(endingWith last: String) {
         digits = Array("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789\(last)".utf8)
-        for (value, digit) in digits.enumerated() { values[Int(digit)] = UInt8(value) }
+        for (value, digit) in digits.enumerated() { values[Int(digit)] = Int32(value) }
     }
 
     func encode(_ bytes: [UInt8]) -> String {
@@ -44,18 +47,43 @@ private struct Base64Alphabet {
     /// Returns nil for any other character, a length that no bytes encode to, and unused bits that are not zero: each
     /// value has one spelling.
     func decode(_ text: ArraySlice<UInt8>) -> [UInt8]? {
-        var bytes: [UInt8] = []
-        bytes.reserveCapacity(text.count * 3 / 4)
-        var bits: UInt32 = 0
-        var count = 0
-        for digit in text {
-            guard let value = values[Int(digit)] else { return nil }
-            bits = bits << 6 | UInt32(value)
-            count += 6
-            guard count >= 8 else { continue }
-            count -= 8
-            bytes.append(UInt8(truncatingIfNeeded: bits >> count))
+        guard text.count % 4 != 1 else { return nil }
+        var validity: Int32 = 0
+
+        let bytes = [UInt8](unsafeUninitializedCapacity: text.count * 3 / 4) { bytes, count in
+            values.withUnsafeBufferPointer { values in
+                text.withUnsafeBufferPointer { validity = Self.decode($0, by: values, into: bytes) }
+            }
+            count = text.count * 3 / 4
         }
-        return count < 6 && bits & (1 << count - 1) == 0 ? bytes : nil
+        return validity < 0 ? nil : bytes
+    }
+
+    /// Returns a negative number if the text is invalid.
+    private static func decode(
+        _ text: UnsafeBufferPointer<UInt8>, by values: UnsafeBufferPointer<Int32>,
+        into bytes: UnsafeMutableBufferPointer<UInt8>
+    ) -> Int32 {
+        func value(_ at: Int) -> Int32 { values[Int(text[at])] }
+        var (at, count, validity): (Int, Int, Int32) = (0, 0, 0)
+
+        while at &+ 4 <= text.count {
+            let high: Int32 = value(at) &<< 18 | value(at &+ 1) &<< 12
+            let bits: Int32 = high | value(at &+ 2) &<< 6 | value(at &+ 3)
+            validity |= bits
+            bytes[count] = UInt8(truncatingIfNeeded: bits >> 16)
+            bytes[count &+ 1] = UInt8(truncatingIfNeeded: bits >> 8)
+            bytes[count &+ 2] = UInt8(truncatingIfNeeded: bits)
+            at &+= 4
+            count &+= 3
+        }
+        guard at < text.count else { return validity }
+
+        let hasThird: Bool = at + 2 < text.count
+        let high: Int32 = value(at) &<< 18 | value(at + 1) &<< 12
+        let bits: Int32 = hasThird ? high | value(at + 2) &<< 6 : high
+        bytes[count] = UInt8(truncatingIfNeeded: bits >> 16)
+        if hasThird { bytes[count + 1] = UInt8(truncatingIfNeeded: bits >> 8) }
+        return bits & (hasThird ? 0xFF : 0xFFFF) == 0 ? validity | bits : -1
     }
 }

@@ -34,6 +34,8 @@ public enum UntrustedText {
         return false
     }
 
+    public static let maxRunOfMarks = 128
+
     /// Whether the text has more combining marks in a row than any language. Each comparison or hash of a `String`
     /// sorts them, in quadratic time.
     public static func hasLongRunOfMarks(_ scalars: some Sequence<Unicode.Scalar>) -> Bool {
@@ -44,7 +46,7 @@ public enum UntrustedText {
                 && (scalar.properties.canonicalCombiningClass != .notReordered
                     || scalar.properties.generalCategory == .nonspacingMark)
             run = isMark ? run + 1 : 0
-            if run > 128 { return true }
+            if run > maxRunOfMarks { return true }
         }
         return false
     }

@@ -54,6 +54,8 @@ extension SystemLimits {
     var windows: Int { min(memory / 16, 512 << 20) }
     /// Maximum bytes that all long heads take.
     package var heads: Int { min(memory / 8, 256 << 20) }
+    /// Maximum bytes of the verified tokens of clients.
+    package var tokenCache: Int { min(memory / 16, 48 << 20) }
     /// Maximum bytes of the messages between nodes that are read or written at the same time.
     package var messages: Int { min(memory / 8, 64 << 20) }
 }

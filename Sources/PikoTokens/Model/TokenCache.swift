@@ -1,22 +1,25 @@
 // SPDX-License-Identifier: MIT
 // Caches verified tokens, so that each is verified only once. The cache is limited in size, and entries are removed
-// when their token expires. Only valid tokens are stored, so clients without one cannot evict others. A plain value,
-// confined to one event loop; the caller passes the time in.
+// when their token expires. Only valid tokens are stored, so clients without one cannot evict others. A plain value;
+// the caller passes the time in.
 
 import PikoCore
 
 /// Verified tokens, indexed by their bytes and by the tenant whose keys verified them. Two tenants may have the same
 /// key but different rules.
 ///
-/// The cache has two halves. Entries that are used move to the young half. When it is full, it becomes the old half,
-/// and the previous old half is dropped.
+/// Beyond `freeBytes`, the cache grows only for tokens that it has seen before, so a client that signs a token for each
+/// request takes no more memory than that. The entry to evict is chosen at random among those without a recent hit.
+/// With LRU, a few users too many would make every request a miss.
 package struct TokenCache {
     private struct Entry {
+        let key: Int
         let token: [UInt8]
         let tenant: [UInt8]
         let grant: TokenGrant
+        var wasHit: Bool = false
 
-        var bytes: Int { token.count + tenant.count }
+        var bytes: Int { token.count + tenant.count + TokenCache.entryOverhead }
 
         func isFor(_ token: UnsafeRawBufferPointer, _ tenant: UnsafeRawBufferPointer) -> Bool {
             self.token.withUnsafeBytes { $0.hasSameBytes(as: token) }
@@ -24,69 +27,96 @@ package struct TokenCache {
         }
     }
 
-    private struct Half {
-        var entries: [Int: Entry] = [:]
-        var bytes = 0
-    }
+    /// About what a grant and its place in the cache take.
+    static let entryOverhead: Int = 1024
+    private static let freeBytes: Int = 4 << 20
+    private static let historySlots: Int = 1 << 16
+    /// How many entries with a recent hit an eviction passes over.
+    private static let maxSpared: Int = 8
 
-    /// Limits for both halves together.
-    private let maxEntries: Int
     private let maxBytes: Int
-    private var young = Half()
-    private var old = Half()
+    private var bytes: Int = 0
+    private var entries: [Entry] = []
+    private var positions: [Int: Int] = [:]
+    /// Fingerprints of evicted tokens; empty until the first eviction.
+    private var history: [UInt32] = []
+    private var random: SeededRandomGenerator = SeededRandomGenerator(seed: 1)
 
-    package init(entries: Int = 4096, bytes: Int = 2 << 20) {
-        maxEntries = entries
-        maxBytes = bytes
-    }
+    package init(bytes: Int = 4 << 20) { maxBytes = bytes }
 
-    var count: Int { young.entries.count + old.entries.count }
+    var count: Int { entries.count }
 
     /// Returns what the token grants, or nil if it must be verified.
     /// - Parameter tenant: empty if there is none.
     package mutating func find(_ token: UnsafeRawBufferPointer, tenant: UnsafeRawBufferPointer, now: WallTime)
         -> TokenGrant?
     {
-        if count == 0 { return nil }
-        let key = Self.key(token, tenant)
-        if let entry = young.entries[key] { return entry.isFor(token, tenant) ? grant(entry, key, now) : nil }
-        guard let entry = old.entries.removeValue(forKey: key) else { return nil }
-        guard entry.isFor(token, tenant), let grant = grant(entry, key, now) else { return nil }
-        add(entry, key)
+        guard !entries.isEmpty, let position = positions[Self.key(token, tenant)],
+            entries[position].isFor(token, tenant)
+        else { return nil }
+
+        let grant: TokenGrant = entries[position].grant
+        guard now < grant.end else {
+            remove(at: position)
+            return nil
+        }
+        entries[position].wasHit = true
         return grant
     }
 
     /// Stores what a verified token grants.
     package mutating func keep(_ token: [UInt8], tenant: [UInt8], _ grant: TokenGrant) {
-        let key = token.withUnsafeBytes { token in tenant.withUnsafeBytes { Self.key(token, $0) } }
-        add(Entry(token: token, tenant: tenant, grant: grant), key)
+        let key: Int = token.withUnsafeBytes { token in tenant.withUnsafeBytes { Self.key(token, $0) } }
+        let entry: Entry = Entry(key: key, token: token, tenant: tenant, grant: grant)
+        if let position = positions[key] { remove(at: position) }
+
+        let (slot, fingerprint) = Self.historyMark(of: key)
+        let hasReturned: Bool = !history.isEmpty && history[slot] == fingerprint
+        let limit: Int = hasReturned ? maxBytes : min(maxBytes, max(bytes, Self.freeBytes))
+        while bytes + entry.bytes > limit, !entries.isEmpty { evict() }
+
+        positions[key] = entries.count
+        entries.append(entry)
+        bytes += entry.bytes
     }
 
-    package mutating func clear() {
-        young = Half()
-        old = Half()
-    }
+    package mutating func clear() { self = TokenCache(bytes: maxBytes) }
 
-    private mutating func grant(_ entry: Entry, _ key: Int, _ now: WallTime) -> TokenGrant? {
-        if now < entry.grant.end { return entry.grant }
-        if young.entries.removeValue(forKey: key) != nil { young.bytes -= entry.bytes }
-        return nil
-    }
-
-    private mutating func add(_ entry: Entry, _ key: Int) {
-        if young.entries.count >= maxEntries / 2 || young.bytes + entry.bytes > maxBytes / 2 {
-            old = young
-            young = Half()
+    private mutating func evict() {
+        var position: Int = Int(random.next() % UInt64(entries.count))
+        for _ in 0..<Self.maxSpared where entries[position].wasHit {
+            entries[position].wasHit = false
+            position = (position + 1) % entries.count
         }
-        if let replaced = young.entries.updateValue(entry, forKey: key) { young.bytes -= replaced.bytes }
-        young.bytes += entry.bytes
+
+        if maxBytes > Self.freeBytes {
+            if history.isEmpty { history = Array(repeating: 0, count: Self.historySlots) }
+            let (slot, fingerprint) = Self.historyMark(of: entries[position].key)
+            history[slot] = fingerprint
+        }
+        remove(at: position)
     }
 
+    private mutating func remove(at position: Int) {
+        entries.swapAt(position, entries.count - 1)
+        let removed: Entry = entries.removeLast()
+        positions[removed.key] = nil
+        if position < entries.count { positions[entries[position].key] = position }
+
+        bytes -= removed.bytes
+        assert(positions.count == entries.count && bytes >= 0)
+    }
+
+    private static func historyMark(of key: Int) -> (slot: Int, fingerprint: UInt32) {
+        (key & (historySlots - 1), UInt32(truncatingIfNeeded: key >> 16))
+    }
+
+    /// A valid token ends in its signature or its authentication tag, which tells it from all others.
     private static func key(_ token: UnsafeRawBufferPointer, _ tenant: UnsafeRawBufferPointer) -> Int {
-        var hasher = Hasher()
+        var hasher: Hasher = Hasher()
         hasher.combine(bytes: tenant)
         hasher.combine(tenant.count)
-        hasher.combine(bytes: token)
+        hasher.combine(bytes: UnsafeRawBufferPointer(rebasing: token[max(0, token.count - 32)...]))
         return hasher.finalize()
     }
 }

@@ -5,7 +5,7 @@
 import PikoCore
 
 /// The standard claims of a token. `piko` claims are not decoded, so nothing in them can reach a workload's grant.
-struct WorkloadClaims: Decodable {
+struct WorkloadClaims {
     let iss: String
     let aud: JOSEText.Claims.Audience?
     let sub: String?
@@ -15,10 +15,18 @@ struct WorkloadClaims: Decodable {
 
     /// Returns nil for a token that a shared secret has signed: platforms publish their keys.
     init?(_ text: JOSEText?) {
-        guard let text, !text.header.alg.hasPrefix("HS"), let claims = text.claims(as: Self.self),
-            [claims.exp, claims.nbf, claims.iat].allSatisfy({ $0?.isFinite ?? true })
+        guard let text, !text.header.alg.hasPrefix("HS"), let claims = try? Self(ClaimSet(text.json))
         else { return nil }
         self = claims
+    }
+
+    private init(_ claims: ClaimSet) throws(ClaimSet.Invalid) {
+        iss = try claims.required("iss", \.string)
+        aud = try claims.optional("aud", JOSEText.Claims.Audience.init)
+        sub = try claims.optional("sub", \.string)
+        exp = try claims.optional("exp", \.finiteNumber)
+        nbf = try claims.optional("nbf", \.finiteNumber)
+        iat = try claims.optional("iat", \.finiteNumber)
     }
 
     var isOversized: Bool { TokenClaims.isOversized(subject: sub, audiences: aud?.values ?? []) }
@@ -53,6 +61,8 @@ struct WorkloadMatcher: Sendable {
 
     /// The unverified claims of a token that a platform may have signed; nil if there are no workloads.
     func claims(of token: [UInt8]) -> WorkloadClaims? { issuers.isEmpty ? nil : WorkloadClaims(JOSEText(token)) }
+
+    func claims(in text: JOSEText?) -> WorkloadClaims? { issuers.isEmpty ? nil : WorkloadClaims(text) }
 
     func listsIssuer(of claims: WorkloadClaims) -> Bool { issuers.contains(Array(claims.iss.utf8)) }
 
