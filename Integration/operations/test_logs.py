@@ -4,6 +4,7 @@
 
 import json
 import re
+import signal
 import subprocess
 
 import pytest
@@ -199,6 +200,19 @@ def test_control_characters_of_a_request_and_an_answer_are_escaped(piko):
             text = process.log_path.read_bytes().decode()
             assert not [char for char in text if char != "\n" and (ord(char) < 0x20 or 0x7f <= ord(char) < 0xa0)]
             process.lines()
+
+
+@pytest.mark.parametrize("form", ["json", "text"])
+def test_an_exit_loses_none_of_the_lines_that_wait_for_their_batch(piko, service, form):
+    node = piko.server("--log.format", form)
+    agent = piko.agent("http", node, "web", service.addr, "--log.format", form)
+    for number in range(100):
+        assert fetch(node.proxy, "web", f"/n{number}.").status == 200
+    agent.signal(signal.SIGTERM), node.signal(signal.SIGTERM)
+    for process in (agent, node):
+        process.checked = True
+        process.wait()
+        assert [number for number in range(100) if f"/n{number}." not in process.log] == []
 
 
 def test_the_access_log_can_be_turned_off(piko, service):

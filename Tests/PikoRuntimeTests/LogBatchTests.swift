@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The access and audit lines of one loop iteration share a write.
+// The access and audit lines that follow each other closely share a write.
 
 import PikoCore
 import PikoEngine
@@ -34,6 +34,16 @@ import Testing
             withBytes("last\n") { sink.write(batched: $0, on: loop) }
         }
         #expect(result.writes == ["one\ntwo\n", "three\n", "other\n", "last\n"])
+    }
+
+    @Test func aLineThatWaitsForItsBatchIsWrittenBeforeTheLoopEnds() throws {
+        let result = try run { sink, loop in
+            withBytes("one\n") { sink.write(batched: $0, on: loop) }
+            loop.atEndOfIteration {
+                for line in ["two\n", "three\n"] { withBytes(line) { sink.write(batched: $0, on: loop) } }
+            }
+        }
+        #expect(result.writes == ["one\n", "two\nthree\n"])
     }
 
     @Test func eachLineOfAFailedWriteIsCounted() throws {

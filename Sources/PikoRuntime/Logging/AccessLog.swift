@@ -113,7 +113,7 @@ package final class AccessLog {
     private static let redacted: StaticString = "[redacted]"
 
     /// `log` is the proxy's log; access lines use its subsystem with the suffix ".access".
-    /// - Parameter loop: writes the lines of each iteration together; nil: each line is written at once.
+    /// - Parameter loop: writes the lines in batches; nil: each line is written at once.
     package init(log: Log, configuration: AccessLogConfiguration, on loop: EventLoop? = nil) {
         self.loop = loop
         precondition(log.subsystem.utf8.count <= 64, "a subsystem's name is at most 64 bytes")
@@ -224,6 +224,7 @@ package final class AccessLog {
     private func add(
         _ key: StaticString, to line: inout LogLine, _ filter: HeaderFilter, _ visitFields: (Visit) -> Void
     ) {
+        guard !log.sink.writesText else { return }
         let count = gather(filter, visitFields)
         guard line.beginObject(key) else { return }
         for index in 0..<count where !fields[index].isDone { list(from: index, to: count, in: &line) }

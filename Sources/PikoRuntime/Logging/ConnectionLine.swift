@@ -11,7 +11,7 @@ extension Log {
     ///   - level: nil if the access log is disabled.
     ///   - user: who has opened the connection; empty if unknown.
     ///   - client: where it is; nil if unknown.
-    ///   - loop: writes the lines of each iteration together.
+    ///   - loop: writes the lines in batches.
     package func connection(
         _ level: LogLevel?, to endpoint: String, by user: String = "", from client: NumericAddress? = nil,
         isUDP: Bool = false, session: SessionLabel = SessionLabel(), on loop: EventLoop? = nil, _ end: RelayEnd

@@ -70,7 +70,7 @@ extension Log {
         return message.withUTF8 { write(level, UnsafeRawBufferPointer($0), fields) }
     }
 
-    /// Writes a line regardless of the log level, together with the others of this iteration of `loop`.
+    /// Writes a line regardless of the log level, in the next batch.
     /// - Parameters:
     ///   - loop: nil: the line is written at once.
     ///   - lost: counts the line if it is dropped.

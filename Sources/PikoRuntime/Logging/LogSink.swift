@@ -18,11 +18,16 @@ public final class LogSink: Sendable {
     static let peerRate: UInt64 = 100
     static let peerBurst: UInt64 = 200
 
+    /// Minimum time between two writes of batched lines, unless the batch is full or another line follows it.
+    static let batchInterval: TimeAmount = .milliseconds(20)
+
     package let limits = LimitReachedTracker()
     private let thresholds: Mutex<LogThresholds>
     private let output: Output
     /// Maximum bytes of batched lines in one write; 0: `output` takes one line at a time.
     private let batchLimit: Int
+    /// nil if `output` takes JSON.
+    private let text: LogText?
     private let state = Mutex(State())
 
     private struct State {
@@ -32,11 +37,15 @@ public final class LogSink: Sendable {
         var dropped: UInt64 = 0
         var allowance = PeerAllowance(rate: LogSink.peerRate, burst: LogSink.peerBurst)
         var firstLines = FirstLineAllowance()
-        /// Lines that wait for the end of a loop iteration, and their number.
+        /// Lines that wait for their write, and their number.
         var batch: [UInt8] = []
         var batched: UInt64 = 0
         /// One for each line of the batch whose loss is counted separately.
         var lossCounters: [Counter] = []
+        /// When a loop writes the batch next, or did so last.
+        var flushTime: Deadline = .distantPast
+        var isFlushScheduled = false
+        var clock: (second: Int64, text: String) = (-1, "")
 
         mutating func count(_ lines: UInt64 = 1) {
             unreported &+= lines
@@ -52,9 +61,10 @@ public final class LogSink: Sendable {
         let descriptor = LogDescriptor(2)
         if configuration.format == .text || configuration.format == .auto && descriptor.isTerminal {
             let text = LogText(isColored: descriptor.showsColors, isTerminal: descriptor.isTerminal)
-            self.init(configuration: configuration, isForPeople: true) { line in
-                var shown = text.text(line, at: LogTime.clock())
-                return shown.withUTF8 { descriptor.write(UnsafeRawBufferPointer($0)) }
+            // A terminal that is ready for a write may have room for only a line.
+            let batchLimit = descriptor.isTerminal ? 0 : descriptor.writeLimit
+            self.init(configuration: configuration, isForPeople: true, text: text, batchLimit: batchLimit) {
+                descriptor.write($0)
             }
         } else {
             self.init(configuration: configuration, batchLimit: descriptor.writeLimit) { descriptor.write($0) }
@@ -63,14 +73,25 @@ public final class LogSink: Sendable {
 
     /// Writes to `output`, which is called under a lock with one line at a time, or with up to `batchLimit` bytes of
     /// batched lines.
-    public init(
+    public convenience init(
         configuration: LogConfiguration, isForPeople: Bool = false, batchLimit: Int = 0, output: @escaping Output
     ) {
+        self.init(
+            configuration: configuration, isForPeople: isForPeople, text: nil, batchLimit: batchLimit, output: output)
+    }
+
+    private init(
+        configuration: LogConfiguration, isForPeople: Bool, text: LogText?, batchLimit: Int, output: @escaping Output
+    ) {
+        self.text = text
         self.batchLimit = batchLimit
         thresholds = Mutex(LogThresholds(configuration))
         self.isForPeople = isForPeople
         self.output = output
     }
+
+    /// Whether lines become text, which omits the header fields of requests.
+    var writesText: Bool { text != nil }
 
     /// Applies a new configuration to all loggers of this sink.
     func configure(_ configuration: LogConfiguration) { thresholds.withLock { $0.configure(configuration) } }
@@ -112,29 +133,60 @@ public final class LogSink: Sendable {
                 state.warnings.append(String(decoding: line.dropLast(), as: UTF8.self))
             }
             writeBatch(&state)
-            return write(line, lines: 1, &state)
+            return withFormatted(line, &state) { write($0, lines: 1, &$1) }
         }
     }
 
     /// Writes a line about a request or a session, which is never one of the recent warnings. A system call costs more
-    /// than formatting the line, so the lines of one iteration of `loop` are written together.
+    /// than formatting the line, so lines are written together: at the end of this iteration of `loop`, or
+    /// `batchInterval` after the previous batch. A loop does not end before that.
     /// - Parameter lost: counts the line if it is dropped.
     func write(batched line: UnsafeRawBufferPointer, on loop: EventLoop?, lost: Counter? = nil) {
         guard let loop, batchLimit > 0 else {
-            let isWritten = state.withLock { write(line, lines: 1, &$0) }
+            let isWritten = state.withLock { withFormatted(line, &$0) { write($0, lines: 1, &$1) } }
             if !isWritten { lost?.increment() }
             return
         }
 
-        let isFirst = state.withLock { state in
-            let isFirst = state.batched == 0
-            if state.batch.count + line.count > batchLimit { writeBatch(&state) }
-            state.batch.append(contentsOf: line)
+        let delay: TimeAmount? = state.withLock { state in
+            withFormatted(line, &state) { line, state in
+                if state.batch.count + line.count > batchLimit { writeBatch(&state) }
+                state.batch.append(contentsOf: line)
+            }
             state.batched += 1
             if let lost { state.lossCounters.append(lost) }
-            return isFirst
+
+            guard !exchange(&state.isFlushScheduled, with: true) else { return nil }
+            state.flushTime = max(loop.now, state.flushTime + Self.batchInterval)
+            return min(state.flushTime - loop.now, Self.batchInterval)
         }
-        if isFirst { loop.atEndOfIteration { [self] in flush() } }
+        if let delay { scheduleFlush(after: delay, on: loop) }
+    }
+
+    private func scheduleFlush(after delay: TimeAmount, on loop: EventLoop) {
+        var timer: Timer?
+        let flush = { [self] in
+            timer = nil
+            state.withLock { state in
+                state.isFlushScheduled = false
+                writeBatch(&state)
+            }
+        }
+        guard delay > .zero else { return loop.atEndOfIteration(flush) }
+        timer = Timer(on: loop, onFire: flush)
+        timer?.arm(delay)
+    }
+
+    /// Calls `body` with a JSON line in the format of the output.
+    private func withFormatted<Value>(
+        _ line: UnsafeRawBufferPointer, _ state: inout State, body: (UnsafeRawBufferPointer, inout State) -> Value
+    ) -> Value {
+        guard let text else { return body(line, &state) }
+        let second = LogTime.now().seconds
+        if state.clock.second != second { state.clock = (second, LogTime.clock()) }
+
+        var shown = text.text(line, at: state.clock.text)
+        return shown.withUTF8 { body(UnsafeRawBufferPointer($0), &state) }
     }
 
     /// Writes the batched lines now.
@@ -151,19 +203,20 @@ public final class LogSink: Sendable {
     }
 
     private func write(_ bytes: UnsafeRawBufferPointer, lines: UInt64, _ state: inout State) -> Bool {
-        if state.unreported > 0, report(state.unreported) { state.unreported = 0 }
+        if state.unreported > 0, reportDropped(&state) { state.unreported = 0 }
         if state.unreported == 0, output(bytes) { return true }
         state.count(lines)
         return false
     }
 
-    private func report(_ dropped: UInt64) -> Bool {
+    private func reportDropped(_ state: inout State) -> Bool {
         withUnsafeTemporaryAllocation(byteCount: 512, alignment: 1) { memory in
             var line = LogLine(memory: memory)
             line.begin(level: .warn, time: .now(), subsystem: "log", message: "log lines dropped")
-            line.add("dropped", dropped)
+            line.add("dropped", state.unreported)
             line.end()
-            return output(UnsafeRawBufferPointer(rebasing: memory[..<line.count]))
+            let report = UnsafeRawBufferPointer(rebasing: memory[..<line.count])
+            return withFormatted(report, &state) { line, _ in output(line) }
         }
     }
 }

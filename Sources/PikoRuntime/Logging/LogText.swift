@@ -16,9 +16,9 @@ struct LogText: Sendable {
     /// - Parameter time: the time of day to show.
     func text(_ line: UnsafeRawBufferPointer, at time: String) -> String {
         let fields = LogFields(line)
-        let level = fields["level"] ?? ""
         let event = fields["msg"].flatMap(LogEvent.init(rawValue:))
-        return "\(dim(time)) \(event.map { sentence($0, fields) } ?? plain(level, fields))\n"
+        let words = event == .request ? request(fields) : event.map { sentence($0, fields) }
+        return dim(time) + " " + (words ?? plain(fields["level"] ?? "", fields)) + "\n"
     }
 
     // MARK: All events
@@ -126,13 +126,23 @@ struct LogText: Sendable {
 
     private func request(_ fields: LogFields) -> String {
         let status = fields["request.status"] ?? "0"
-        let reason = [fields["request.error"], fields["request.cause"]].compactMap { $0 }.joined(separator: ": ")
-        let words = [
-            fields["request.method"], fields["request.path"], colored(status == "0" ? "-" : status, status: status),
-            fields["request.duration"].map(Self.brief), reason.isEmpty ? nil : "(\(reason))",
-            fields["endpoint_id"].map(dim), fields["user"].map(dim),
-        ]
-        return words.compactMap { $0 }.joined(separator: " ")
+        let (error, cause) = (fields["request.error"], fields["request.cause"])
+        var text = ""
+        text.reserveCapacity(128)
+        func add(_ word: String?) {
+            guard let word else { return }
+            if !text.isEmpty { text += " " }
+            text += word
+        }
+
+        add(fields["request.method"])
+        add(fields["request.path"])
+        add(colored(status == "0" ? "-" : status, status: status))
+        add(fields["request.duration"].map(Self.brief))
+        if error ?? cause != nil { add("(\([error, cause].compactMap { $0 }.joined(separator: ": ")))") }
+        add(fields["endpoint_id"].map(dim))
+        add(fields["user"].map(dim))
+        return text
     }
 
     private func connection(_ name: String, _ fields: LogFields) -> String {
@@ -228,11 +238,16 @@ struct LogText: Sendable {
 
     /// Shortens the fraction of a duration to three digits in all: "12.345678ms" becomes "12.3ms".
     static func brief(_ duration: String) -> String {
-        guard let point = duration.firstIndex(of: ".") else { return duration }
-        let whole = duration[..<point].reversed().prefix { $0.isNumber }.count
-        let fraction = duration[duration.index(after: point)...]
-        let kept = fraction.prefix { $0.isNumber }.prefix(max(0, 3 - whole))
-        return duration[..<point] + (kept.isEmpty ? "" : ".\(kept)") + fraction.drop { $0.isNumber }
+        var duration = duration
+        return duration.withUTF8 { bytes in
+            func isDigit(_ byte: UInt8) -> Bool { byte &- 0x30 < 10 }
+            let point = bytes.firstIndex(of: UInt8(ascii: ".")) ?? bytes.count
+            let whole = point - (bytes[..<point].lastIndex { !isDigit($0) }.map { $0 + 1 } ?? 0)
+            let unit = bytes[point...].dropFirst().firstIndex { !isDigit($0) } ?? bytes.count
+            let end = whole >= 3 ? point : min(unit, point + 4 - whole)
+            return String(decoding: UnsafeBufferPointer(rebasing: bytes[..<end]), as: UTF8.self)
+                + String(decoding: UnsafeBufferPointer(rebasing: bytes[unit...]), as: UTF8.self)
+        }
     }
 
     /// A number of bytes with a fitting unit, such as "1.2 MB".
@@ -267,7 +282,8 @@ struct LogText: Sendable {
     }
 
     private func colored(_ text: String, status: String) -> String {
-        switch status.first {
+        guard isColored else { return text }
+        return switch status.first {
         case "1", "2": paint(text, "32")
         case "3": paint(text, "36")
         case "4": yellow(text)
