@@ -5,6 +5,7 @@
 
 import itertools
 import json
+import pathlib
 import socket
 import ssl
 import subprocess
@@ -12,6 +13,7 @@ import time
 
 import pytest
 
+from harness.certificates import Authority
 from harness.piko import listening
 from harness.usage import eventually
 from peer import http1, tls
@@ -211,6 +213,29 @@ def test_the_systems_roots_are_the_default(piko, authority, service):
         "http", url(node, "upstream"), "web", service.addr, wait=False, env={"SSL_CERT_FILE": authority.roots}
     )
     piko.until(known, lambda: node.listeners("web") == 1)
+
+
+@pytest.mark.parametrize(("cas", "is_trusted"), [
+    (["stranger", "namesake", "own", "namesake"], True), (["stranger", "namesake"], False), (["stranger", "own, as CRLF"], True),
+    (["stranger", "own, with trust settings"], True), (["stranger", "own, commented out"], False), (["stranger", "leaf"], True),
+])
+def test_a_ca_is_found_among_the_others_of_the_systems_bundle(piko, authority, tmp_path, cas, is_trusted):
+    """Only the subjects of the bundle are read in advance."""
+    own, leaf = pathlib.Path(authority.roots).read_text(), authority.identity()
+    texts = {
+        "stranger": pathlib.Path(Authority(tmp_path, "stranger").roots).read_text(),
+        "namesake": pathlib.Path(Authority(tmp_path, authority.name).roots).read_text(),
+        "own": own,
+        "own, as CRLF": own.replace("\n", "\r\n"),
+        "own, with trust settings": own.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"),
+        "own, commented out": own.replace("-----BEGIN", "# -----BEGIN"),
+        "leaf": pathlib.Path(leaf.cert).read_text(),
+    }
+    (tmp_path / "bundle.pem").write_text("".join(f"# {name}\n{texts[name]}" for name in cas))
+    node = piko.server(*leaf.flags("upstream.tls"))
+    agent = piko.agent("http", url(node, "upstream"), "web", "1", wait=False, env={"SSL_CERT_FILE": str(tmp_path / "bundle.pem")})
+    line = agent.wait_line(lambda line: line["msg"].endswith("connected to server"))
+    assert (line["msg"] == "connected to server") == is_trusted, line
 
 
 @pytest.mark.parametrize("port", PORTS)

@@ -97,4 +97,7 @@ int64_t cuv_tls_not_after(const struct x509_st *certificate);
 /// Returns the system time in seconds since 1970.
 int64_t cuv_tls_now(void);
 
+/// Makes a client trust the system's CAs, or those that SSL_CERT_FILE and SSL_CERT_DIR select.
+bool cuv_tls_use_system_roots(struct ssl_ctx_st *raw);
+
 #endif
