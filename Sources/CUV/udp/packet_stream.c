@@ -107,7 +107,8 @@ static void on_sealed_packet(void *ctx, cuv_sealed_client *client, const uint8_t
     packet_forward(&stream->end, bytes, count);
 }
 
-static const cuv_sealed_events sealed_events = {.on_packet = on_sealed_packet};
+// A resolver's session ends after two responses, for A and AAAA, and would only pay for the probes.
+static const cuv_sealed_events sealed_events = {.on_packet = on_sealed_packet, .probe_delay = 3};
 
 static size_t record_length(const uint8_t *head) {
     return cuv_sealed_is_offer(head) ? CUV_PACKET_OFFER_SIZE - CUV_UDP_HEADROOM : read16(head);

@@ -60,6 +60,7 @@ struct cuv_sealed_session {
     const cuv_sealed_events *events;
     void *ctx;
     bool is_reached;            // the other side has answered lately
+    uint8_t probe_delay;        // how many more chances for the first probe to let pass
     direction_keys out, in;
     uint64_t key_since_ms;      // when sending began to use its key
     uint64_t seen[WORDS];       // which of the newest packets have arrived
@@ -98,9 +99,10 @@ static int derive_key(const direction_keys *keys, uint64_t number, uint8_t key[K
     return cuv_derive(keys->secret, salt, sizeof salt, "piko packets", key, KEY_SIZE);
 }
 
-static bool set_secret(direction_keys *keys, const uint8_t secret[KEY_SIZE]) {
+// The first datagram derives the key. A DNS query is over before any is sent.
+static void set_secret(direction_keys *keys, const uint8_t secret[KEY_SIZE]) {
     memcpy(keys->secret, secret, KEY_SIZE);
-    return derive_key(keys, 0, keys->key) == 0;
+    keys->key_number = UINT64_MAX;
 }
 
 // Sending.
@@ -155,6 +157,7 @@ static void set_reachable(cuv_sealed_session *sealed, bool is_reached) {
 // Updates `is_reached` from the timeouts, and sends a probe if one is due.
 static void probe_path_if_due(cuv_sealed_session *sealed) {
     if (sealed->peer.family == 0) return;
+    if (sealed->probe_delay > 0 && sealed->probe_delay--) return;
     uint64_t now = cuv_loop_now_ms(sealed->port->loop);
     if (sealed->unanswered_ms != 0 && now - sealed->unanswered_ms >= LOST_MS) set_reachable(sealed, false);
     if (now - sealed->received_ms >= QUIET_MS) set_reachable(sealed, false);
@@ -449,9 +452,9 @@ static cuv_sealed_session *create_from_offer(
     *sealed = (cuv_sealed_session){.port = port, .events = events, .ctx = ctx, .key_since_ms = cuv_loop_now_ms(loop)};
     const uint8_t *to_node = offer + AT_SECRETS;
     const uint8_t *from_node = to_node + KEY_SIZE;
-    bool has_keys = set_secret(&sealed->in, kind == OWN ? to_node : from_node) &&
-                    set_secret(&sealed->out, kind == OWN ? from_node : to_node);
-    if (has_keys && cuv_sealed_add_client(sealed, &sealed->own, read32(offer + AT_NUMBER) & ~MESSAGE)) return sealed;
+    set_secret(&sealed->in, kind == OWN ? to_node : from_node);
+    set_secret(&sealed->out, kind == OWN ? from_node : to_node);
+    if (cuv_sealed_add_client(sealed, &sealed->own, read32(offer + AT_NUMBER) & ~MESSAGE)) return sealed;
     cuv_sealed_free(sealed);
     return NULL;
 }
@@ -483,6 +486,7 @@ cuv_sealed_session *cuv_sealed_accept_offer(
     if (!sealed) return NULL;
     sealed->node_address = *node_address;
     sealed->permits = permits;
+    sealed->probe_delay = events->probe_delay;
 
     uint8_t family = offer[AT_FAMILY];
     if (family != 4 && family != 6) return sealed;

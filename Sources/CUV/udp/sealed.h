@@ -30,6 +30,8 @@ typedef struct cuv_sealed_events {
     /// Whether to probe the path MTU before the first large packet, so that a first burst does not overflow the
     /// stream's queue. This is too expensive for sessions that carry a single client.
     bool probes_early;
+    /// The side that accepts the offer sends its first probe only with this many packets after the offer.
+    uint8_t probe_delay;
 } cuv_sealed_events;
 
 /// Returns whether a length prefix marks an offer. No packet has the length 65535.

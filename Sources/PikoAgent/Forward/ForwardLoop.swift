@@ -37,6 +37,7 @@ final class ForwardLoop: EndingLoop {
     /// On the first loop of `piko forward proxy`.
     var proxy: ForwardProxy?
     private let sharedConnections = EndpointConnectionPool()
+    private let sharedUDPConnections = EndpointConnectionPool(carriesUDP: true)
 
     init(loop: EventLoop, configuration: ForwardConfiguration, tls: TLSIdentity, shared: ForwardSharedState) {
         self.shared = shared
@@ -51,6 +52,7 @@ final class ForwardLoop: EndingLoop {
     func configure(_ configuration: ForwardConfiguration) {
         self.configuration = configuration
         sharedConnections.retireAll()
+        sharedUDPConnections.retireAll()
     }
 
     var status: ForwardStatusSnapshot { ForwardStatusSnapshot(connect: configuration.connect, ports: ports) }
@@ -224,6 +226,7 @@ final class ForwardLoop: EndingLoop {
         let isFinished = shared.commandStatus != nil && openConnections.count == 0
         openConnections.abortAll()
         sharedConnections.close(awaitsNodes: !isFinished)
+        sharedUDPConnections.close()
     }
 
     func cut() { end() }
@@ -259,6 +262,7 @@ final class ForwardLoop: EndingLoop {
             forwarded.sendsEarlyBytes = route == nil
         }
         if service == .udp {
+            if configuration.sharesConnections { forwarded.sharedConnections = sharedUDPConnections }
             forwarded.restAfterFailure = .seconds(1)
             packetClients.add(forwarded) { forwarded.abort() }
         }
@@ -384,7 +388,7 @@ final class ForwardLoop: EndingLoop {
 }
 
 extension ForwardConfiguration {
-    /// Whether TCP sessions are streams. Without resumption, a large transfer could not leave its stream.
+    /// Whether sessions are streams. Without resumption, a large transfer could not leave its stream.
     var sharesConnections: Bool { connect.resume > .zero }
 }
 

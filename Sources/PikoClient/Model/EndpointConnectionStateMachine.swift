@@ -93,8 +93,11 @@ struct EndpointConnectionStateMachine {
     private var sharingPausedUntil: Deadline
     /// False if the last session could not resume. Such a session could not leave a broken shared connection.
     private var agentResumes: Bool = true
+    /// UDP sessions never resume, and need not: the client's next packet starts a new one.
+    private let carriesUDP: Bool
 
-    init(sharesConnections: Bool, seed: UInt64) {
+    init(sharesConnections: Bool, carriesUDP: Bool = false, seed: UInt64) {
+        self.carriesUDP = carriesUDP
         sharingPausedUntil = sharesConnections ? .distantPast : .distantFuture
         random = SeededRandomGenerator(seed: seed)
     }
@@ -485,7 +488,7 @@ struct EndpointConnectionStateMachine {
         // If the endpoint has several agents, nodes deliver no early bytes, and a session with them cannot fail over.
         if let agent = current?.agent, agent != listener { pauseEarlyBytes(now: now) }
         current?.agent = listener
-        agentResumes = listener != nil
+        agentResumes = listener != nil || carriesUDP
         if !agentResumes, let current { connectionEnded(current.id, now: now) }
     }
 

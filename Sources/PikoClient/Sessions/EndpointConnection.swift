@@ -22,7 +22,8 @@ final class EndpointConnection {
     init(pool: EndpointConnectionPool?, on loop: EventLoop) {
         self.loop = loop
         self.pool = pool
-        machine = EndpointConnectionStateMachine(sharesConnections: pool != nil, seed: EventLoop.nanoseconds)
+        machine = EndpointConnectionStateMachine(
+            sharesConnections: pool != nil, carriesUDP: pool?.carriesUDP == true, seed: EventLoop.nanoseconds)
     }
 
     var isUnused: Bool { sessions.isEmpty && sharedConnections.isEmpty }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The connections that the TCP sessions of a forward share, one for each endpoint in use. Loop-confined.
+// The connections that the sessions of a forward share, one for each endpoint in use. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -21,7 +21,11 @@ public final class EndpointConnectionPool {
     /// A session that cannot resume ends before its agent has acknowledged the last bytes.
     var hadUnresumableSession: Bool = false
 
-    public init() {}
+    /// Whether its sessions are UDP clients. They need a pool of their own, because a node may share connections only
+    /// for TCP.
+    let carriesUDP: Bool
+
+    public init(carriesUDP: Bool = false) { self.carriesUDP = carriesUDP }
 
     func connection(to endpoint: String, on loop: EventLoop) -> EndpointConnection {
         if let connection = connections[endpoint] { return connection }

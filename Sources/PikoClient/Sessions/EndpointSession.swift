@@ -29,6 +29,8 @@ public final class EndpointSession: ConnectionHandler {
     var onClamp: () -> Void = {}
     /// The refusal that has ended the session, such as that of a revoked token.
     private(set) var denial: DialFailure?
+    /// The far end of the connection in which the session has opened.
+    private(set) var peerAddress: SocketAddress?
 
     let id: EndpointSessionID
     private let endpoint: String
@@ -54,12 +56,12 @@ public final class EndpointSession: ConnectionHandler {
     private var now: Deadline { connection.loop.now }
     var isInterrupted: Bool { machine.isInterrupted }
 
-    /// - Parameter pool: the connections that the session shares with others, if it can resume.
+    /// - Parameter pool: the connections that the session shares with others, if it can resume or carries UDP.
     public init(
         to endpoint: String, settings: EndpointDial, pool: EndpointConnectionPool?, sendsEarlyBytes: Bool = false,
         on loop: EventLoop
     ) {
-        let pool: EndpointConnectionPool? = settings.resumeTimeout > .zero ? pool : nil
+        let pool: EndpointConnectionPool? = settings.resumeTimeout > .zero || settings.service == .udp ? pool : nil
         self.endpoint = endpoint
         self.settings = settings
         connection = pool?.connection(to: endpoint, on: loop) ?? EndpointConnection(pool: nil, on: loop)
@@ -314,6 +316,7 @@ public final class EndpointSession: ConnectionHandler {
         guard let (socket, attempt) = newTransport.take() else { return }
         settings.affinity?.record(attempt.dial.node.mark, of: endpoint)
         guard isResumable else {
+            peerAddress = attempt.shared?.peerAddress ?? socket.peerAddress
             if settings.resumeTimeout > .zero { settings.onUnresumable?(endpoint) }
             connection.pool?.hadUnresumableSession = true
             if attempt.shared == nil { socket.keepAlive() }

@@ -51,7 +51,7 @@ public final class ForwardedConnection: ConnectionHandler {
     package var isOpen: Bool { relay != nil }
     package var isInterrupted: Bool { session?.isInterrupted == true }
     /// For early bytes, and to notice a client that gives up.
-    private var readsWhileOpening: Bool { sharedConnections != nil && startRelay == nil }
+    private var readsWhileOpening: Bool { sharedConnections?.carriesUDP == false && startRelay == nil }
 
     public init(_ client: Connection) {
         self.client = client
@@ -76,7 +76,7 @@ public final class ForwardedConnection: ConnectionHandler {
             switch result {
             case .success(let socket):
                 if settings.service == .udp {
-                    client.expectDatagramOffer(at: settings.server.proxy == nil ? socket.peerAddress : nil)
+                    client.expectDatagramOffer(at: settings.server.proxy == nil ? self.session?.peerAddress : nil)
                 }
                 join(socket)
                 if hasClientExited { drain(hasClientExited: true) }

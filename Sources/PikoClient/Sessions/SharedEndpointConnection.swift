@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A yamux session with a node, whose streams are the TCP sessions of one endpoint. Loop-confined.
+// A yamux session with a node, whose streams are the TCP or UDP sessions of one endpoint. Loop-confined.
 
 import PikoCore
 import PikoEngine
@@ -13,10 +13,13 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     /// How long a silent connection stays open. Resumable sessions move elsewhere much earlier; the long timeout lets
     /// the other sessions survive an outage, as plain TCP would.
     private static let lostTimeout: TimeAmount = .minutes(10)
+    /// A UDP client gets a new session only when its old one has ended.
+    private static let udpLostTimeout: TimeAmount = .minutes(2)
 
     let id: SharedConnectionID
     /// The TLS context with which the connection was dialled.
     let tls: TLSContext?
+    let peerAddress: SocketAddress?
     private(set) var session: TunnelSession?
     /// Whether the node has accepted one of its streams.
     var hasServed: Bool = false
@@ -34,13 +37,14 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     init(on socket: Connection, tls: TLSContext?, owner: EndpointConnection) throws(EngineError) {
         self.owner = owner
         self.tls = tls
+        peerAddress = socket.peerAddress
         id = owner.makeID()
         lastUsed = owner.loop.now
 
         var settings: TunnelSettings = TunnelSettings(isClient: true)
         settings.pingInterval = Self.pingInterval
         settings.pingTimeout = Self.pingTimeout
-        settings.lostTimeout = Self.lostTimeout
+        settings.lostTimeout = owner.pool?.carriesUDP == true ? Self.udpLostTimeout : Self.lostTimeout
         settings.peerServesLate = true
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
 

@@ -67,14 +67,14 @@ final class ServerPhases: RequestPhases {
         return .site
     }
 
-    /// A stream of a forward can only open a TCP session with the endpoint of its connection.
+    /// A stream of a forward can only open a session with the endpoint of its connection.
     private func destination(
         ofStream head: RequestHead, from client: ClientConnection, origin: ForwardConnectionContext
     )
         -> Destination
     {
         guard let service = ReservedPath.parseServicePath(head.pathAndQuery), service.endpoint == origin.endpoint,
-            service.speaks != .udp, WebSocketUpgradeCheck.isValid(head), head.fields.value(of: .xForwardedFor) == nil
+            WebSocketUpgradeCheck.isValid(head), head.fields.value(of: .xForwardedFor) == nil
         else { return .nowhere(.refusedByPolicy) }
 
         let named = origin.host.withUnsafeBytes {

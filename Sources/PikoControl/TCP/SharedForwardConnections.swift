@@ -7,7 +7,7 @@ import PikoEngine
 import PikoProxy
 import PikoRuntime
 
-/// Accepts the connections in which a forward opens a stream for each TCP session.
+/// Accepts the connections in which a forward opens a stream for each TCP or UDP session.
 ///
 /// The request for such a connection passes the policies like that for a session, but the connection grants nothing.
 /// Each stream begins with an upgrade of its own, passes the policies again, and counts against the limits. It inherits
@@ -23,7 +23,7 @@ final class SharedForwardConnections {
     /// Whether to accept a forward's offer to multiplex its sessions on this connection. If not, the request is served
     /// as a single session, whose response also reports why the endpoint cannot be reached.
     func acceptsSharedConnection(from client: ClientConnection) -> Bool {
-        client.kind == .direct && client.resolution.speaks != .udp && !server.isDraining
+        client.kind == .direct && !server.isDraining
             && server.node.places.hasRoomForSharedConnection(of: client.peerAddress?.network)
             && server.upstreams.refusal(of: client.resolution) == nil
     }

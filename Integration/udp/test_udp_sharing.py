@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: MIT
+# The UDP clients of a forward share one connection to the server, as its TCP sessions do.
+
+import itertools
+import pathlib
+from contextlib import ExitStack
+
+import pytest
+from harness import older
+from harness.builds import previous_release
+from harness.piko import Node, Piko
+from harness.ports import free_port
+from harness.process import PikoProcess
+from harness.usage import eventually
+from peer.wire import address
+from support.udp import answer, echo, start_forward, udp
+
+CLIENTS = 20
+
+
+def connections_to(node: Node) -> int:
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()]
+    return sum(row[2].endswith(f":{address(node.proxy)[1]:04X}") and row[3] == "01" for row in rows)
+
+
+def ask_at_once(stack: ExitStack, port: int) -> None:
+    """Each client sends one query, which must reach the service and come back to that client alone."""
+    clients = [stack.enter_context(udp()) for _ in range(CLIENTS)]
+    for number, client in enumerate(clients):
+        client.sendto(b"query %d" % number, ("127.0.0.1", port))
+    assert [client.recv(100) for client in clients] == [b"query %d" % number for number in range(CLIENTS)]
+
+
+@pytest.mark.parametrize(("flags", "connections"), [((), 1), (("--connect.resume", "0"), 2 * CLIENTS)])
+def test_queries_from_new_ports_share_a_connection(piko: Piko, flags: tuple[str, ...], connections: int) -> None:
+    node, port = piko.server(), free_port()
+    with echo() as (service, sources), ExitStack() as stack:
+        piko.agent("udp", node, "game", service)
+        start_forward(piko, port, node.proxy_url, *flags)
+        ask_at_once(stack, port)
+        ask_at_once(stack, port)
+        assert len(sources) == 2 * CLIENTS
+        eventually(lambda: connections_to(node) == connections)
+
+
+def test_a_client_continues_at_another_node_when_its_shared_connection_breaks(piko: Piko) -> None:
+    home, entry = piko.servers(2)
+    port = free_port()
+    with echo() as (service, _), udp() as client:
+        piko.agent("udp", home, "game", service)
+        start_forward(piko, port, entry.proxy_url)
+        answer(client, port, b"before")
+        entry.kill()
+        entry.checked = True
+        piko.server("--cluster.join", home.gossip, "--proxy.bind-addr", entry.proxy)
+        answer(client, port, b"after")
+
+
+@pytest.mark.long
+@pytest.mark.builds
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("old", [roles for count in (1, 2, 3) for roles in
+                                 itertools.combinations(("forward", "entry", "home", "agent"), count)], ids="+".join)
+def test_udp_works_in_each_mix_with_0_8_0(piko: Piko, old: tuple[str, ...]) -> None:
+    def program(role: str) -> dict[str, list[str]]:
+        return {"prefix": older.prefix(previous_release())} if role in old else {}
+
+    home = piko.server(**program("home"))
+    entry = piko.server("--cluster.join", home.gossip, **program("entry"))
+    piko.until(home, lambda: home.active == entry.active == 2)
+    with echo() as (service, _), ExitStack() as stack:
+        piko.agent("udp", home, "game", service, **program("agent"))
+        for node in (entry, home):
+            port = free_port()
+            command = piko.looped("forward", "udp", f"127.0.0.1:{port}", "game", "--connect.url", node.proxy_url, *piko.dialling)
+            piko.start(PikoProcess, "forward", command, **program("forward")).wait_line(lambda line: line["msg"] == "forwarding")
+            ask_at_once(stack, port)
+            # Long enough for the packets to change to datagrams.
+            player = stack.enter_context(udp())
+            for move in range(20):
+                player.sendto(b"move %d" % move, ("127.0.0.1", port))
+                assert player.recv(100) == b"move %d" % move
