@@ -35,6 +35,9 @@ struct EndpointRules: Sendable {
         var isOpenedByWildcard = false
     }
 
+    /// Trying this many path rules is faster than asking the index.
+    private static let maxUnindexed = 4
+
     /// The path of the route, such as "api"; empty for a whole endpoint.
     let route: String
     /// The rule for the route itself, ignoring rules for paths below it.
@@ -42,6 +45,7 @@ struct EndpointRules: Sendable {
     /// The rule for the whole endpoint. `paths` has the path rules that precede it.
     private var whole: AccessRules.Rule?
     private var paths: [PathRule] = []
+    private var index = PathRuleIndex()
     /// The path rules with an IP allowlist, which also apply to TCP clients. Only rules that name the endpoint exactly
     /// count: a path rule for `*` would otherwise restrict every TCP endpoint, such as a database.
     private var pathGuards: AccessRules.Rule?
@@ -70,6 +74,7 @@ struct EndpointRules: Sendable {
             }
 
             let place = self.relationToRoute(of: scope)
+            addToIndex(path: scope.part, place: place)
             paths.append(PathRule(path: scope.part, place: place, rule: rule, namesEndpoint: scope.endpoints.isExact))
             pathLength = max(pathLength, scope.part.utf8.count + 1)
             if case .inside = place, !rule.admitsEveryNetwork, rule.admitsEveryone, scope.endpoints.isExact {
@@ -77,6 +82,13 @@ struct EndpointRules: Sendable {
             }
             return true
         }
+    }
+
+    /// Adds the next rule under each path that `mayApply` compares.
+    private mutating func addToIndex(path: String, place: PathRule.RelationToRoute) {
+        if case .around = place { return index.add(paths.count, for: nil) }
+        index.add(paths.count, for: path)
+        if case .inside(let rest) = place, !route.isEmpty { index.add(paths.count, for: rest) }
     }
 
     private func relationToRoute(of scope: EndpointRoutePattern) -> PathRule.RelationToRoute {
@@ -96,7 +108,12 @@ struct EndpointRules: Sendable {
         var deciding = whole
         var isNamed = false
 
-        for entry in paths {
+        var candidates: [Int]?
+        if case .plain(let plain) = path, paths.count > Self.maxUnindexed { candidates = index.candidates(for: plain) }
+
+        for step in 0..<(candidates?.count ?? paths.count) {
+            if step > 0, let candidates, candidates[step] == candidates[step - 1] { continue }
+            let entry = paths[candidates?[step] ?? step]
             let isOpen = entry.rule.admitsEveryone
             if isOpen, entry.namesEndpoint, certainlyApplies(entry, to: path, ownsHost: ownsHost) {
                 isNamed = isNamed || opening == nil || entry.rule.admitsAll
@@ -124,8 +141,8 @@ struct EndpointRules: Sendable {
     /// TCP client can still request any path inside its connection, so the IP allowlists of path rules apply to it.
     func matchForNonHTTPClient(isUDP: Bool) -> RuleMatch {
         var earlier = isUDP ? nil : pathGuards
-        for entry in paths {
-            guard case .around = entry.place else { continue }
+        for position in index.general {
+            let entry = paths[position]
             if !entry.rule.admitsEveryone { return RuleMatch(rule: entry.rule.intersection(earlier)) }
             earlier = entry.rule.intersection(earlier)
         }

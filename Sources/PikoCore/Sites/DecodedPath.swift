@@ -74,7 +74,7 @@ struct UnambiguousPath: Sendable {
     /// The bytes after the first 32. They are kept only if a rule or a route is that long.
     private var overflow: [UInt8] = []
     /// The length of the whole decoded path.
-    private var count = 0
+    private(set) var count = 0
 
     /// Returns nil if services could read the path differently: it has an unusual character, an empty segment before
     /// its end, a segment of dots, or an escape that is invalid or hides one of `./\%;` or a control character.
@@ -132,7 +132,7 @@ struct UnambiguousPath: Sendable {
         return next == ByteClass.slash || AmbiguousPath.terminatesSegment(next)
     }
 
-    private func storedByte(at: Int) -> UInt8? {
+    func storedByte(at: Int) -> UInt8? {
         if at < Self.inlineCount { return inline[at] }
         return at - Self.inlineCount < overflow.count ? overflow[at - Self.inlineCount] : nil
     }
@@ -231,7 +231,9 @@ struct AmbiguousPath: Sendable {
     }
 
     /// Whether some services ignore a segment from this byte on.
-    static func terminatesSegment(_ byte: UInt8) -> Bool { byte <= 0x20 || "?#;".utf8.contains(byte) }
+    static func terminatesSegment(_ byte: UInt8) -> Bool {
+        byte <= 0x20 || byte == UInt8(ascii: "?") || byte == UInt8(ascii: "#") || byte == UInt8(ascii: ";")
+    }
 
     func isCertainly(in route: String) -> Bool {
         let start = [ByteClass.slash] + route.utf8

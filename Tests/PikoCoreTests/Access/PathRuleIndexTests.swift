@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: MIT
+// The index of path rules must offer each rule that a search of all rules could apply.
+
+import Testing
+
+@testable import PikoCore
+
+@Suite(.blocking) struct PathRuleIndexTests {
+    private static let segments: [String] = ["a", "A", "ab", "b", "a-segment-that-is-longer-than-most"]
+
+    private func path(_ random: inout SeededRandomGenerator) -> String {
+        (0...random.next() % 3).map { _ in Self.segments.randomElement(using: &random)! }.joined(separator: "/")
+    }
+
+    private func decode(_ target: String, keeping length: Int) throws -> UnambiguousPath {
+        try #require(Array(target.utf8).withUnsafeBytes { UnambiguousPath($0, keeping: length) })
+    }
+
+    @Test("the candidates are the rules that may apply, in order", arguments: [0, 40, 200])
+    func candidates(keptBytes: Int) throws {
+        var random: SeededRandomGenerator = SeededRandomGenerator(seed: 1)
+        let rules: [String?] = (0..<100).map { $0 % 40 == 7 ? nil : path(&random) }
+        var index: PathRuleIndex = PathRuleIndex()
+        for (position, rule) in rules.enumerated() { index.add(position, for: rule) }
+
+        for _ in 0..<500 {
+            let end: String = ["", "/", "x", "%20", "%20/a", "%3f", "%23/b", "?a"].randomElement(using: &random)!
+            let target: String = "/" + path(&random) + end
+            let decoded: UnambiguousPath = try decode(target, keeping: keptBytes)
+            guard let found = index.candidates(for: decoded) else {
+                #expect(decoded.count > max(32, keptBytes), "only a truncated path needs all rules")
+                continue
+            }
+            #expect(found == rules.indices.filter { rules[$0].map(decoded.mayBe(in:)) ?? true }, "\(target)")
+        }
+    }
+}
