@@ -197,10 +197,10 @@ def test_a_client_with_a_members_address_is_not_trusted_as_a_member(piko, servic
     first, last = piko.servers(2, flags)
     piko.agent("http", first, "web", service.addr)
     service.fresh(lambda conn, head: conn.reply(200, repr(head.fields).encode()))
-    forged = [("x-piko-forward", "true"), ("X-Forwarded-For", "6.6.6.6"), ("x-piko-member", "guess")]
+    forged = [("x-piko-forward", "true"), ("X-Forwarded-For", "127.6.6.6"), ("x-piko-member", "guess")]
     eventually(lambda: fetch(last.proxy, "web").status == 200)
     for node in (first, last):
-        assert b"6.6.6.6, 127.0.0.1" in fetch(node.proxy, "web", headers=forged).body
+        assert b"127.6.6.6, 127.0.0.1" in fetch(node.proxy, "web", headers=forged).body
         assert b"x-piko-member" not in fetch(node.proxy, "web").body
     assert "_internal:member" not in first.ask(f"/status/gossip/nodes/{last.nodes[0]['id']}").body.decode()
 

@@ -79,6 +79,18 @@ def test_a_port_without_authentication_accepts_only_local_host_names(place, piko
     assert fetch(node.upstream, "web", "/piko/v1/upstream/web", host="piko.example.net").status == 421
 
 
+@pytest.mark.parametrize("flags", [[], ["--insecure"]])
+def test_a_proxy_does_not_publish_a_port_without_authentication(piko, service, flags):
+    node = piko.server(*flags)
+    piko.agent("http", node, "web", service.addr)
+    for clients, is_local in (("127.0.0.2, ::1", True), ("192.0.2.7", False), ("[2001:db8::7]:80, 127.0.0.1", False)):
+        headers, is_served = [("X-Forwarded-For", clients)], is_local or bool(flags)
+        client = get(node, "web", headers=headers)
+        agent = fetch(node.upstream, "web", "/piko/v1/upstream/web", host="localhost", headers=headers)
+        assert client.status == (200 if is_served else 403), clients
+        assert [b"run 'piko server init'" in answer.body for answer in (client, agent)] == [not is_served] * 2, clients
+
+
 def test_a_web_page_cannot_pass_as_a_peer_of_a_cluster_without_authentication(piko, service):
     first, last = piko.servers(2)
     piko.agent("http", first, "web", service.addr)

@@ -47,10 +47,10 @@ def test_the_service_sees_the_client_address_once_and_no_trace_of_the_second_nod
 @pytest.mark.plain("a server with TLS keeps only those of trusted proxies")
 def test_forwarded_headers_of_earlier_proxies_are_kept(pair, service):
     front, _ = pair
-    before = [("X-Forwarded-For", "10.1.1.1"), ("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "shop.example")]
+    before = [("X-Forwarded-For", "127.1.1.1"), ("X-Forwarded-Proto", "https"), ("X-Forwarded-Host", "shop.example")]
     assert ask(front.proxy, before, "127.0.0.3").status == 200
     head = service.request().head
-    assert head.get("x-forwarded-for") == b"10.1.1.1, 127.0.0.3"
+    assert head.get("x-forwarded-for") == b"127.1.1.1, 127.0.0.3"
     assert head.get("x-forwarded-proto") == b"https" and head.get("x-forwarded-host") == b"shop.example"
 
 

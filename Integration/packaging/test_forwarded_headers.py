@@ -14,7 +14,7 @@ from harness.shipped_ingresses import caddy, haproxy, nginx, traefik
 from harness.usage import eventually
 
 pytestmark = [pytest.mark.plain("the proxies speak plain HTTP to the server"), pytest.mark.tokenless("the requests have no tokens")]
-FORGED = {"X-Forwarded-For": "192.0.2.1", "X-Forwarded-Host": "forged.test", "X-Forwarded-Proto": "forged"}
+FORGED = {"X-Forwarded-For": "127.0.0.8", "X-Forwarded-Host": "forged.test", "X-Forwarded-Proto": "forged"}
 
 
 def for_containers(name):

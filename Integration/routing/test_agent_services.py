@@ -224,7 +224,7 @@ def test_a_client_cannot_forge_the_address_for_a_tcp_service(piko):
         node = piko.server()
         piko.agent("tcp", node, "db", service.addr, "--proxy-protocol", "v1")
         for trail in ["n" * 600, "other"]:
-            forged = [("X-Forwarded-For", "10.0.0.1"), ("x-piko-node", trail), ("x-piko-forward", "true")]
+            forged = [("X-Forwarded-For", "127.0.0.9"), ("x-piko-node", trail), ("x-piko-forward", "true")]
             with WebSocket.dial(node.proxy, "/_piko/v1/tcp/db", forged) as socket:
                 assert socket.recv() == b"ok"
         assert len(lines) == 2 and all(line.startswith(b"PROXY TCP4 127.0.0.1 ") for line in lines)

@@ -126,9 +126,9 @@ def test_clients_of_a_load_balancer_do_not_share_a_login(http):
     """It may send requests of several clients on one connection, and these can have one address."""
     http.serve(login)
     user = User(http.node, "web", "anna")
-    user.headers = [("X-Forwarded-For", "192.0.2.1")]
+    user.headers = [("X-Forwarded-For", "127.0.2.1")]
     assert user.hello().ask(f"anna:{user.challenge}").status == 401
-    for address in ("192.0.2.1", "192.0.2.2"):
+    for address in ("127.0.2.1", "127.0.2.2"):
         assert user.client.request("web", headers=[("X-Forwarded-For", address)]).response().status == 401
     user.client.close()
 

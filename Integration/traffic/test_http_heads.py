@@ -117,7 +117,7 @@ def test_forwarded_fields_are_added(web, armour):
     assert head.get("x-piko-forward") == b"true"
 
 
-@pytest.mark.parametrize("before", [["1.2.3.4"], ["1.2.3.4, 5.6.7.8"], ["1.2.3.4", "5.6.7.8"]])
+@pytest.mark.parametrize("before", [["127.2.3.4"], ["127.2.3.4, 127.6.7.8"], ["127.2.3.4", "127.6.7.8"]])
 def test_the_client_is_appended_to_forwarded_for(web, before):
     web.fetch(headers=[("X-Forwarded-For", value) for value in before])
     values = b", ".join(web.service.request().head.all("x-forwarded-for"))

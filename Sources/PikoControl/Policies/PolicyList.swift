@@ -3,6 +3,7 @@
 // is nil and costs nothing.
 
 import PikoCore
+import PikoEngine
 import PikoProxy
 import PikoRuntime
 
@@ -39,6 +40,7 @@ extension ServerLoop {
         add(TokenRemovalPolicy(configuration, gate: proxyGate, tokens: node.tokens, authenticator: authenticator))
         let isLocalOnly = configuration.isProxyPortLocalOnly
         add(proxy.domains.isEmpty && !isLocalOnly ? nil : HostAllowlistPolicy(checksPeers: isLocalOnly))
+        add(isLocalOnly ? LocalClientPolicy(machine: LocalMachine.current.proxies) : nil)
         add(OriginPolicy(allowed: proxy.allowedOrigins, refusesCrossSite: isLocalOnly))
 
         return list.compactMap(\.self)

@@ -114,8 +114,8 @@ final class UpstreamHandshake: ConnectionHandler {
         if ReservedPath.parseServicePath(head.pathAndQuery) != nil {
             return refuse(connection, .portForAgents)
         }
-        if !server.node.configuration.upstreamPortAcceptsHost(of: head) {
-            return refuse(connection, HandshakeRefusal(status: 421, text: ProxyError.unknownHost.text))
+        if let refusal = server.node.configuration.ingressRefusal(for: head, on: .current) {
+            return refuse(connection, refusal)
         }
         if let refusal = AgentRequestTarget.refusalForControlCharacters(head) { return refuse(connection, refusal) }
         if RelayedDialAttestation.hasRelayedDialPrefix(head.pathAndQuery) {

@@ -22,6 +22,8 @@ public struct HandshakeRefusal: Error, Sendable {
     }
 
     public static let loginRequired = Self(status: 401, text: "login required")
+    public static let otherMachine = Self(
+        status: 403, text: "without authentication, this port serves only its own machine: run 'piko server init'")
     public static let notFound = Self(status: 404, text: "not found")
     public static let portForAgents = Self(status: 404, text: "this port is for agents, not for clients")
     public static let endpointTaken = Self(status: 423, text: "another agent serves this endpoint")

@@ -183,6 +183,10 @@ extension Message {
             403, "network not allowed", "The client IP is unknown or not in the allowlist.",
             fix: "Check the rule's `networks`, and `proxy.trusted_proxies`."),
         .response(
+            403, "without authentication, this port serves only its own machine: run 'piko server init'",
+            "`X-Forwarded-For` shows that a proxy has passed on the request of another machine.",
+            fix: "Set up authentication. If the proxy authenticates its clients, set `insecure`."),
+        .response(
             403, "origin not allowed", "CSRF protection: a cross-origin request relied on the browser's credentials.",
             fix: "Make the page send `Authorization: Bearer TOKEN`, or set `proxy.allowed_origins`."),
         .response(

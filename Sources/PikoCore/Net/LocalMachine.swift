@@ -14,6 +14,9 @@ public struct LocalMachine {
         return addresses().contains { NumericAddress($0) == address }
     }
 
+    /// Its addresses now. A proxy on this machine is trusted to name its clients.
+    public var proxies: TrustedProxies { TrustedProxies(["127.0.0.0/8", "::1"] + addresses()) }
+
     /// Whether other machines can read and change the requests to this URL.
     public func sendsInClear(to url: ConfiguredURL, via proxy: OutboundProxy?) -> Bool {
         url.scheme == .http && !(contains(url.host) && contains(proxy?.host ?? url.host))

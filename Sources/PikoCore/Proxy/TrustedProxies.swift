@@ -40,6 +40,11 @@ public struct TrustedProxies: Sendable, Equatable {
         return client
     }
 
+    /// Whether `X-Forwarded-For` names a client that is none of these hosts.
+    public func forwardsOtherHost(_ fields: HeadFields) -> Bool {
+        client(of: nil, fields).map { !contains($0) } ?? false
+    }
+
     /// Reads an address between spaces. Some load balancers add the port.
     private static func address(_ element: Slice<UnsafeRawBufferPointer>) -> NumericAddress? {
         var text = element.drop { $0 == ByteClass.space || $0 == ByteClass.tab }

@@ -14,9 +14,14 @@ extension ServerConfiguration {
     /// Whether only the proxy port's address keeps strangers out. Web pages can reach loopback through a browser.
     public var isProxyPortLocalOnly: Bool { !insecure && !authenticatesClients }
 
-    /// Without authentication, a host name that is not local reveals an ingress.
-    public func upstreamPortAcceptsHost(of head: RequestHead) -> Bool {
-        insecure || authenticatesAgents || head.host.map(ServedHosts(["localhost"] + proxy.domains).contains) ?? true
+    /// Without authentication, the upstream port refuses a request that shows an ingress.
+    public func ingressRefusal(for head: RequestHead, on machine: LocalMachine) -> HandshakeRefusal? {
+        if insecure || authenticatesAgents { return nil }
+        if head.host.map(ServedHosts(["localhost"] + proxy.domains).contains) == false {
+            return HandshakeRefusal(status: 421, text: ProxyError.unknownHost.text)
+        }
+        let isProxied: Bool = head.fields.value(of: .xForwardedFor) != nil
+        return isProxied && machine.proxies.forwardsOtherHost(head.fields) ? .otherMachine : nil
     }
 
     /// The key that shows that an ingress passes requests of other machines on, even to a loopback port.
