@@ -53,6 +53,13 @@ def test_a_host_that_does_not_select_the_endpoint_is_replaced(piko, service, tmp
                 assert received(service, node.proxy_url, [f"Host: {host}", *more], version)[:2] == [host, host]
 
 
+def test_a_client_does_not_choose_the_domain_of_the_host(piko, service, tmp_path) -> None:
+    for node in cluster(piko, service, tmp_path, proxy={"public_url": "https://*.piko.example.com"}):
+        for host, expected in (("web.corp.internal", OWN), (f"{OWN}:8443", f"{OWN}:8443"), ("web.localhost", "web.localhost")):
+            for more in ([], ["x-piko-endpoint: web"]):
+                assert received(service, node.proxy_url, [f"Host: {host}", *more])[:2] == [expected] * 2
+
+
 def test_without_a_public_url_the_host_is_kept(piko, service, tmp_path) -> None:
     for node in cluster(piko, service, tmp_path):
         sent = ["Host: localhost:81", "x-piko-endpoint: web"]

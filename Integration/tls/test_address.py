@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import ssl
+import subprocess
 import time
 
 import pytest
@@ -366,6 +367,19 @@ def test_nodes_share_the_key_and_verify_each_other_by_it(piko, server, service):
     two.start()
     agent(piko, "http", "web", service, "--connect.token-file", two.token("agent", "web"), "--connect.tunnels", "1")
     assert two.get("web") == "hello"
+
+
+def test_a_host_name_selects_the_endpoint_on_any_node_and_the_service_gets_the_address(piko, server, service):
+    shutil.copytree(server.folder, piko.directory / "two", ignore=shutil.ignore_patterns("server.yaml", "state"))
+    two = Server(piko, "two", "--cluster.join", server.gossip, address=f"127.0.0.1:{server.port}").start()
+    agent(piko, "http", "web", service, "--connect.token-file", server.token("agent", "web"), "--connect.tunnels", "1")
+    eventually(lambda: server.get("web") == "hello")
+
+    headers = "-HHost: web.corp.internal", f"-HAuthorization: Bearer {server.token('client', 'web').read_text().strip()}"
+    for node in (server, two):
+        command = ["curl", "-sk", "--noproxy", "*", *headers, f"https://127.0.0.1:{node.port}/"]
+        eventually(lambda command=command: subprocess.check_output(command, timeout=20) == b"hello")
+    assert {service.request().head.get("host").decode() for _ in range(3)} == {f"127.0.0.1:{server.port}"}
 
 
 def test_init_keeps_the_key_when_the_address_is_corrected(piko):

@@ -97,8 +97,7 @@ extension ServerPhases {
         writer.append(string: server?.node.id ?? "")
         writer.endLine()
 
-        // The peer may not know this custom domain yet, so name the endpoint explicitly.
-        if request.resolution.site.isConfigured {
+        if request.resolution.site.needsEndpointField {
             let endpoint = request.resolution.site.endpoint
             writer.append("x-piko-endpoint: ")
             // Header values lose trailing spaces, which would change the route. So omit such a route: the peer finds it

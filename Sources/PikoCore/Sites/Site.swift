@@ -21,7 +21,7 @@ public final class Site: Sendable {
     public let isNamed: Bool
     /// The host name in lower case, without its port and final dot. Empty if there is none.
     public let host: String
-    /// Replaces a Host that has not selected the endpoint, and could select another site behind the agent.
+    /// Replaces a Host that is not the endpoint's own, and could select another site behind the agent.
     public let hostForService: String?
     private let hostRole: LoginRole
     /// Whether `x-piko-endpoint` names the endpoint, whatever the host name.
@@ -117,6 +117,10 @@ public final class Site: Sendable {
         guard let source else { return false }
         return source.version == version && source.names.isSame(as: names)
     }
+
+    /// Whether a request to a peer must name the endpoint: the peer may not know a custom domain yet, and a replaced
+    /// Host may be an IP address.
+    public var needsEndpointField: Bool { isConfigured || hostForService != nil && !hasField }
 
     /// Web pages can send `x-piko-endpoint`, so a request with that header cannot use a login.
     public var loginRole: LoginRole { hasField ? .elsewhere : hostRole }

@@ -33,6 +33,8 @@ public struct SiteTable: Sendable {
     private var domains: ServedHosts?
     /// nil: all host names are accepted.
     private var accepted: ServedHosts?
+    /// The host names that a service may get, if the server accepts all but knows its own. nil: all.
+    private var passed: ServedHosts?
     /// The domains at which users log in, and below which endpoints have their host names.
     private var homes: [LoginHostClassifier] = []
     private var hasLogin = false
@@ -109,6 +111,10 @@ public struct SiteTable: Sendable {
         domain = configuration.domain.lowercased()
         address = configuration.address
         publicURL = configuration.proxy.publicURL
+        let own: [String] = [publicURL?.host, address?.host].compactMap(\.self)
+        let replacesOthers: Bool = !own.isEmpty && domains.isEmpty && domain.isEmpty && !configuration.insecure
+        passed = replacesOthers ? ServedHosts(own + ["localhost"]) : nil
+
         let home = configuration.domain.isEmpty ? nil : LoginHostClassifier(domain: configuration.domain)
         homes = [home, configuration.proxy.publicURL.map(LoginHostClassifier.init)].compactMap(\.self)
         version += 1
@@ -139,7 +145,7 @@ public struct SiteTable: Sendable {
                 isBareDomain: isBareDomain,
                 source: isSettled ? (RequestRoutingHeaders.OwnedCopy(names), version) : nil,
                 parts: endpoint.map { parts.routes(of: $0, host: label) } ?? [], access: access, caching: caching,
-                hostForService: isChosenByField ? endpoint.flatMap(ownHost) : nil)
+                hostForService: isChosenByField || hasUnknownDomain(names) ? endpoint.flatMap(ownHost) : nil)
         }
 
         // Some CDNs ignore Vary, and would serve this response to the clients of the host name's own endpoint. That
@@ -175,6 +181,10 @@ public struct SiteTable: Sendable {
         let other = here.meant(by: lower) ?? elsewhere.meant(by: lower)
         label = lower
         return (site(lower, isSettled: holder == nil && other == nil), other.map { site($0, isSettled: false) }, holder)
+    }
+
+    private func hasUnknownDomain(_ names: RequestRoutingHeaders) -> Bool {
+        !names.isForwarded && names.host.map { passed?.contains($0) } == false
     }
 
     /// The Host with which clients reach an endpoint; nil if the configuration does not say.
