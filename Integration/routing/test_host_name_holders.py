@@ -14,8 +14,8 @@ ORDERS = pytest.mark.parametrize("first, second", [("Shop", "shop"), ("shop", "S
 PROXY = {"queue_timeout": "2s"}
 
 
-def serve(server, endpoint):
-    agent = FakeAgent(server.node.upstream, endpoint, reply(body=endpoint.encode()), headers=headers(token({"sub": endpoint}, OLD), {}))
+def serve(server, endpoint, subject="ann"):
+    agent = FakeAgent(server.node.upstream, endpoint, reply(body=endpoint.encode()), headers=headers(token({"sub": subject}, OLD), {}))
     eventually(lambda: endpoint in server.routable_endpoints())
     return agent
 
@@ -62,6 +62,20 @@ def test_the_second_gets_the_host_name_only_while_the_first_stays_away(piko, fir
         eventually(lambda: holder(server) == second, 20)
         with serve(server, first):
             assert holder(server) == first
+
+
+@ORDERS
+def test_another_subject_gets_the_host_name_only_if_the_first_is_revoked(piko, first, second):
+    server = Server(piko, "one", proxy={"queue_timeout": "0s"})
+    leaving = serve(server, first)
+    with serve(server, second, "bob"):
+        leaving.close()
+        eventually(lambda: first not in server.routable_endpoints())
+        with request(server) as client:
+            assert client.response().status == 502
+
+        server.order("PUT", "/revoked/ann")
+        eventually(lambda: holder(server) == second)
 
 
 @ORDERS

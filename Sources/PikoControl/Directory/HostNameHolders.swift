@@ -60,12 +60,23 @@ extension ServerNode {
 }
 
 extension ServerLoop {
-    /// Whether the endpoint is served, or its requests still wait for an agent that has just left.
+    /// Whether the endpoint is served, its requests still wait for an agent that has just left, or its host name would
+    /// pass to another subject.
     func keepsHostName(_ endpoint: String) -> Bool {
-        if isServed(endpoint) { return true }
+        if isServed(endpoint) || hasRivalOfOtherSubject(endpoint) { return true }
         let timeout: TimeAmount = upstreams.queueTimeout
         return node.directory.read {
             $0.contains(endpoint) && $0.reconnectWindow(of: endpoint, timeout: timeout, now: WallTime.now) > .zero
+        }
+    }
+
+    /// An agent with the same subject has only renamed its endpoint. Any other must not get its requests and cookies.
+    private func hasRivalOfOtherSubject(_ endpoint: String) -> Bool {
+        let owners: Set<PrincipalName> = node.storedAgents.subjects(ofEndpoint: endpoint)
+        guard owners.contains(where: { !node.revocations.isRevoked([$0]) }) else { return false }
+
+        return node.sites.caseVariants(of: endpoint).contains {
+            isServed($0) && owners.isDisjoint(with: node.storedAgents.subjects(ofEndpoint: $0))
         }
     }
 }

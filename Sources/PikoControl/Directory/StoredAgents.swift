@@ -151,6 +151,11 @@ struct StoredAgents: Sendable {
         rows(inEntries: index.stored.entryNames(ofEndpoint: endpoint))
     }
 
+    /// The subjects that serve the endpoint, or have served it. It decodes no rows.
+    func subjects(ofEndpoint endpoint: String) -> Set<PrincipalName> {
+        Set(index.stored.entryNames(ofEndpoint: endpoint).map { PrincipalName($0.drop { $0 != "\n" }.dropFirst()) })
+    }
+
     func rows(inEntries names: some Sequence<String>) -> [TunnelStatusRow] {
         names.compactMap { table[Self.kind, $0]?.value }
     }

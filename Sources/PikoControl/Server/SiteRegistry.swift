@@ -32,7 +32,7 @@ public final class SiteRegistry: Sendable {
     }
 
     /// The site that a request is for.
-    /// - Parameter keepsHostName: whether the endpoint with exactly this name is served, or about to be again.
+    /// - Parameter keepsHostName: whether the endpoint with exactly this name is served, or still holds its host name.
     func site(of names: RequestRoutingHeaders, keepsHostName: (String) -> Bool) -> Site {
         let found = cachedSites(of: names) ?? resolveSites(of: names)
         if let holder = found.offlineHolder, keepsHostName(holder.endpoint) { return holder }
