@@ -39,6 +39,7 @@ import Testing
             "docs.piko.example.com", "DOCS.piko.example.com.", "docs.piko.example.com:443/admin", "piko.example.com",
             "docs.piko.example.com*", "*.piko.example.com", "https://docs.example.com", "docs.localhost",
             "www.shop.com", "ann.blogs.org/admin", "acme/db.corp:5432", "acme/10.0.0.0/8:22", "acme/db:5000-6000",
+            "crm:443", "crm:80/admin", "docs.", "intra.piko.*", "intra.piko.ex*",
         ])
     func impossible(_ pattern: String) {
         #expect(error(rule(["web", pattern], "token"))?.hasPrefix("access[0].endpoints: expected ") == true)
@@ -48,7 +49,7 @@ import Testing
         "names with dots, colons and paths are endpoints",
         arguments: [
             "*", "api.v2", "db.corp:5432", "ann@laptop", "localhost", "own.org", "example.com", "db.*", "*/.well-known",
-            "shop/v1/things:list", "shop/users/id:5", "shop/piko.example.com",
+            "shop/v1/things:list", "shop/users/id:5", "shop/piko.example.com", "db.p*", "db.corp.*", "crm:443*",
         ])
     func possible(_ pattern: String) { #expect(error(rule([pattern], "token")) == nil) }
 

@@ -123,7 +123,19 @@ struct PatternChecker {
                 throw .expected("an endpoint without HOST:PORT: its agent restricts the targets", at: key, got: text)
             }
             try checkIsNoHostName(text, at: key)
+            if isPartOfURL(text) { throw .expected("an endpoint, not a part of a URL", at: key, got: text) }
         }
+    }
+
+    /// Whether a pattern has the form crm:443, docs. or intra.piko.*, below piko.example.com. An endpoint could have
+    /// such a name, but a mistake is likelier, and leaves the site to the next rule.
+    private func isPartOfURL(_ text: String) -> Bool {
+        let name: String = EndpointName.withoutRoute(text).lowercased()
+        guard !routedEndpoints.contains(name) else { return false }
+        guard name.hasSuffix("*") else { return [".", ":80", ":443"].contains { name.hasSuffix($0) } }
+
+        let rest: Substring = name.dropLast().drop { $0 != "." }.dropFirst()
+        return rest.contains(".") && domains.contains { $0.hasPrefix(rest) }
     }
 
     /// A name that the pattern matches.
