@@ -128,6 +128,16 @@ def test_neither_an_open_path_nor_a_preflight_reaches_a_tcp_service(piko, tmp_pa
         assert fetch(node.proxy, "site", "/.well-known/x").status == 200, "its own rule permits it"
 
 
+def test_preflight_with_a_wildcard_skips_agents_that_declare_no_protocol(piko, tmp_path):
+    rules = [{"endpoints": ["*", "Named"], "allow": ["token"], "preflight": True}]
+    node = piko.server(*configured(piko, tmp_path, proxy=AUTH, access=rules))
+    preflight = [("Origin", "https://app.test"), ("Access-Control-Request-Method", "PUT")]
+    with agent(node, "db", None) as db, agent(node, "named", None), agent(node, "web"):
+        answers = [fetch(node.proxy, name, "/x", "OPTIONS", preflight) for name in ("db", "named", "web")]
+        assert [answer.status for answer in answers] == [403, 200, 200] and b"must name its endpoint" in answers[0].body
+        assert db.accepted.empty()
+
+
 def test_a_route_keeps_its_own_host_name_and_odd_paths_on_every_node(piko, tmp_path):
     flags = configured(
         piko,

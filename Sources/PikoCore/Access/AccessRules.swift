@@ -102,6 +102,12 @@ public struct AccessRules: Sendable {
         /// rule for the endpoint pattern `*` exempts them; a rule that names the endpoint does not.
         var yieldsToOpenPorts: Bool { admitsTokens && scopes.contains { $0.part.isEmpty && $0.endpoints.text == "*" } }
 
+        /// Whether a pattern without a wildcard matches the endpoint; false for an intersection.
+        func names(_ endpoint: String) -> Bool {
+            let name: String = EndpointName.withoutRoute(endpoint).lowercased()
+            return scopes.contains { $0.endpoints.isExact && $0.endpoints.matches(name) }
+        }
+
         /// Whether the rule has no IP allowlist.
         public var admitsEveryNetwork: Bool { networks.isEmpty }
         public func admits(_ address: NumericAddress) -> Bool { networks.allSatisfy { $0.contains(address) } }

@@ -77,7 +77,9 @@ public struct ResolvedRequest: Sendable {
     /// Prevents an HTTP request from being routed to the tunnel of a TCP service.
     public mutating func excludeTCPServices(_ reason: TunnelFilter.TCPExclusionReason) {
         guard speaks == .http else { return }
-        let isStrict: Bool = filter.isStrict || reason == .rule && ruling.isOpenedByWildcard
+        // A wildcard says nothing about the protocol of an agent that declares none.
+        var isByWildcard: Bool { ruling.isOpenPath ? ruling.isOpenedByWildcard : rule?.names(site.endpoint) != true }
+        let isStrict: Bool = filter.isStrict || reason == .rule && isByWildcard
         filter = TunnelFilter(httpOnly: reason, isStrict: isStrict)
     }
 }

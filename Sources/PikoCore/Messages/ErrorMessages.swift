@@ -33,9 +33,9 @@ extension Message {
             403, "endpoint serves TCP, not HTTP", "An HTTP request would lead to a TCP service.",
             fix: "Connect with `piko forward`."),
         .response(
-            403, "the agent declares no protocol, so a public path must name its endpoint",
-            "Only a wildcard such as `*/hooks` allows the request, and the agent, one of Go Piko, may serve TCP.",
-            fix: "If it serves HTTP, add `ENDPOINT/hooks` to the rule, or upgrade the agent."),
+            403, "the agent declares no protocol, so the access rule must name its endpoint",
+            "Only a wildcard allows the public path or the preflight, and the agent, one of Go Piko, may serve TCP.",
+            fix: "If it serves HTTP, add its endpoint to the rule, or upgrade the agent."),
         .response(
             403, "endpoint serves UDP only", "A TCP or HTTP client has named a UDP endpoint.",
             fix: "Connect with `piko forward udp`."),

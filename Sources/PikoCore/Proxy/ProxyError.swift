@@ -326,7 +326,7 @@ extension ProxyError {
         case .notTCP: "endpoint serves HTTP, not TCP"
         case .notUDP: "endpoint does not serve UDP"
         case .onlyTCP: "endpoint serves TCP, not HTTP"
-        case .undeclaredProtocol: "the agent declares no protocol, so a public path must name its endpoint"
+        case .undeclaredProtocol: "the agent declares no protocol, so the access rule must name its endpoint"
         case .onlyUDP: "endpoint serves UDP only"
         case .passesTLS: "this endpoint needs a TLS connection of its own"
         case .agentGone: "the agent of this connection has ended"
