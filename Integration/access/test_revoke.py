@@ -89,6 +89,18 @@ def test_a_client_that_is_locked_out_cannot_resume_its_connection(piko, service,
     assert connected(node, "db")
 
 
+def test_a_list_of_subjects_does_not_pass_for_their_revocation(piko, node):
+    for _ in range(2):
+        ended = revoke(piko, node, "bob,cy")
+        assert ended.child.returncode == 1 and "run the command for each" in ended.log
+    assert revoke(piko, node, "bob,cy", "--undo").child.returncode == 0
+
+    with FakeAgent(node.upstream, "web", reply(), headers=[bearer(token({"sub": "Doe, Jo"}))]):
+        eventually(lambda: connected(node, "web"))
+        assert revoke(piko, node, "Doe, Jo").child.returncode == 0
+        eventually(lambda: not connected(node, "web"))
+
+
 def test_a_token_is_locked_out_by_its_file_or_its_id_and_others_are_not(piko, node, tmp_path):
     leaked, other = token({"piko": {"endpoints": ["web"]}}), token({"piko": {"endpoints": ["web", "x"]}})
     file = tmp_path / "leaked"

@@ -59,12 +59,24 @@ struct RevokeCommand: KeyedCommand {
             let result: String =
                 try configuration.server.output.map { answer.printed(as: $0) }
                 ?? Self.describeResult(answer, subject: name, configuration: configuration)
-            guard let error = answer["error"]?.text else { throw CommandExit.text(result) }
+            guard let error = answer["error"]?.text ?? Self.listError(name, answer: answer) else {
+                throw CommandExit.text(result)
+            }
             print(result)
             throw CommandExit.failure(error)
         } catch let error as HTTPClientError {
             throw StatusQuery.failure(error, configuration.server)
         }
+    }
+
+    /// A subject may contain a comma, so its revocation stands. But "bob,cy" must not pass for that of bob and cy.
+    private static func listError(_ name: String, answer: YAMLNode) -> String? {
+        let isDistinguishedName: Bool = name.contains("=")
+        let hasEffect: Bool = ["known", "changed"].allSatisfy { answer[$0]?.text == "true" }
+        guard name.contains(","), !isDistinguishedName, answer["revoked"]?.text == "true", !hasEffect else {
+            return nil
+        }
+        return "NAME: \"\(ShownText.value(name))\" is one subject; to revoke several, run the command for each"
     }
 
     private static func parseRevocationSubject(in rest: [String], configuration: RevokeCommandConfiguration) throws
