@@ -77,6 +77,7 @@ def test_a_port_without_authentication_accepts_only_local_host_names(place, piko
     rebound = get(node, "web", "web.example.net")
     assert (rebound.status, "proxy.domains" in json.loads(rebound.body)["hint"]) == (421, True)
     assert fetch(node.upstream, "web", "/piko/v1/upstream/web", host="piko.example.net").status == 421
+    assert [fetch(node.admin, "", "/metrics", host=host).status for host in ("localhost", "example.net")] == [200, 421]
 
 
 @pytest.mark.parametrize("flags", [[], ["--insecure"]])

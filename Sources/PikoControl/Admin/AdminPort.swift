@@ -42,7 +42,8 @@ final class AdminPort {
         // The usual names within a machine, a network or a Kubernetes cluster, and the advertised host, always work.
         let admin = configuration.admin
         let names = ["localhost", "svc", "local"] + (admin.advertiseAddr.map { [$0.host] } ?? []) + admin.hosts
-        let hosts = AdminHostAllowlist(names: ServedHosts(names), coverMetrics: !admin.hosts.isEmpty)
+        let isLocalOnly: Bool = !configuration.insecure && !configuration.authenticatesOperators
+        let hosts = AdminHostAllowlist(names: ServedHosts(names), coverMetrics: isLocalOnly || !admin.hosts.isEmpty)
         server.refusal = { request, head in
             guard let host = head.host, !hosts.accepts(host, for: request) else { return nil }
             return .error(421, message: "host not served: name it in admin.hosts")

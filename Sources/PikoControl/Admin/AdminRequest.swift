@@ -44,8 +44,8 @@ extension HTTPRequest {
 /// The host names that an admin port answers to.
 struct AdminHostAllowlist {
     let names: ServedHosts
-    /// Whether the host check also applies to `/metrics`. If no host names are configured, scrapers may send any
-    /// `Host`.
+    /// Whether the host check also applies to `/metrics`. On a port with authentication and no configured host names,
+    /// scrapers may send any `Host`.
     let coverMetrics: Bool
 
     /// Whether the request's host name is accepted. Load balancers may send health checks with any name.
