@@ -101,7 +101,7 @@ extension Message {
             ]),
         .problem(
             .either, "agent_fails",
-            "Requests through one of several agents fail. This is critical if clients notice it.",
+            "Requests through one of several agents fail. This is critical once retries do not hide it.",
             fix: "Check that agent's service, or stop the agent.",
             texts: ["{n} of {m} requests to {endpoint} through the agent {agent} failed in the last minute"]),
         .problem(
