@@ -108,9 +108,7 @@ struct EndpointRules: Sendable {
         var deciding = whole
         var isNamed = false
 
-        var candidates: [Int]?
-        if case .plain(let plain) = path, paths.count > Self.maxUnindexed { candidates = index.candidates(for: plain) }
-
+        let candidates = paths.count > Self.maxUnindexed ? index.candidates(for: path) : nil
         for step in 0..<(candidates?.count ?? paths.count) {
             if step > 0, let candidates, candidates[step] == candidates[step - 1] { continue }
             let entry = paths[candidates?[step] ?? step]

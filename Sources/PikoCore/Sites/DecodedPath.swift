@@ -230,6 +230,8 @@ struct AmbiguousPath: Sendable {
         names = Array(all.filter { !isDots($0) }.joined(separator: [ByteClass.slash]))
     }
 
+    var segments: [ArraySlice<UInt8>] { names.split(separator: ByteClass.slash) }
+
     /// Whether some services ignore a segment from this byte on.
     static func terminatesSegment(_ byte: UInt8) -> Bool {
         byte <= 0x20 || byte == UInt8(ascii: "?") || byte == UInt8(ascii: "#") || byte == UInt8(ascii: ";")
@@ -242,7 +244,7 @@ struct AmbiguousPath: Sendable {
 
     func mayBe(in route: String) -> Bool {
         let wanted = route.utf8.split(separator: ByteClass.slash).map { $0.map(TokenList.lower) }
-        let own = names.split(separator: ByteClass.slash).map { Array($0) }
+        let own = segments.map { Array($0) }
 
         // With `..`, `;` or an absolute URL, a service may drop any segment. The path then matches if it contains the
         // route's segments in order; otherwise it must begin with them.
