@@ -79,6 +79,18 @@ def test_a_program_can_finish_its_input_after_the_service_has_gone(command: list
             forward.kill()
 
 
+@pytest.mark.parametrize("source", ["pipe", "file"])
+def test_bulk_arrives_whole_in_both_directions(command: list[str], service: Service, tmp_path: pathlib.Path, source: str) -> None:
+    body = os.urandom(20_000_000)
+    request = http1.head_bytes("PUT / HTTP/1.0", [("Content-Length", str(len(body)))]) + body
+    service.fresh(lambda conn, head: conn.reply(200, conn.read_body(head).body))
+    (tmp_path / "in").write_bytes(request)
+    with (tmp_path / "in").open("rb") as file:
+        given = {"input": request} if source == "pipe" else {"stdin": file}
+        done = subprocess.run(command, **given, stdout=subprocess.PIPE, timeout=PATIENCE, check=True)
+    assert done.stdout.partition(b"\r\n\r\n")[2] == body
+
+
 def test_input_and_output_can_be_files(command: list[str], tmp_path: pathlib.Path) -> None:
     (tmp_path / "in").write_bytes(REQUEST)
     with (tmp_path / "in").open("rb") as source, (tmp_path / "out").open("wb") as sink:

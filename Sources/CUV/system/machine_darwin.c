@@ -40,6 +40,12 @@ const char *const cuv_ca_bundle_paths[] = {
     NULL,
 };
 
+// Darwin sizes its pipes itself.
+void cuv_fd_grow_pipe(int fd, int bytes) {
+    (void)fd;
+    (void)bytes;
+}
+
 void cuv_name_thread(const char *name) { pthread_setname_np(name); }
 
 char **cuv_environ(void) { return *_NSGetEnviron(); }

@@ -8,6 +8,7 @@
 
 #ifdef __linux__
 #include <dirent.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -31,6 +32,10 @@ const char *const cuv_ca_bundle_paths[] = {
     "/etc/ssl/cert.pem",                                   // Alpine
     NULL,
 };
+
+void cuv_fd_grow_pipe(int fd, int bytes) {
+    if (fcntl(fd, F_GETPIPE_SZ) < bytes) fcntl(fd, F_SETPIPE_SZ, bytes);
+}
 
 void cuv_name_thread(const char *name) { pthread_setname_np(pthread_self(), name); }
 

@@ -24,6 +24,9 @@ bool cuv_memory_limit_counts_sockets(void);
 /// Returns free memory of the heap to the system.
 void cuv_trim_heap(void);
 
+/// Lets a pipe hold this many bytes, if the system allows it. No effect on other descriptors.
+void cuv_fd_grow_pipe(int fd, int bytes);
+
 /// Names the calling thread for debuggers and `top`.
 void cuv_name_thread(const char *name);
 
