@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from . import load, rival_rows
+from .agent_rows import many_agents
 from .figure import Figure, short
 from .link import Link, Network, together
 from .process import cpu_seconds
@@ -182,4 +183,5 @@ def memory_and_loss(plan: Any) -> list[Figure]:
     return [*memory, *loss]
 
 
-ROWS = {"headline-http": partial(nearby, http), "headline-tcp": partial(nearby, tcp), "headline-idle": memory_and_loss}
+ROWS = {"headline-http": partial(nearby, http), "headline-agents": partial(nearby, many_agents),
+        "headline-tcp": partial(nearby, tcp), "headline-idle": memory_and_loss}

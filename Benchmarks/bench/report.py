@@ -27,6 +27,7 @@ RIVALS = "Uploads, BBR and crashes"
 CAPACITY = "What one core serves"
 README = "Performance"
 DEFAULTS = "With the default settings"
+FEATURES = "What features cost"
 OTHERS = "CPU, memory and UDP"
 # The sections that are not in docs/reference/benchmarks.md.
 PAGES = {CAPACITY: "docs/operations/sizing.md", README: "README.md",
@@ -50,6 +51,8 @@ def section_of(row):
         return PRODUCTION
     if row.startswith("bulk-"):
         return BULK
+    if row.startswith("feature-"):
+        return FEATURES
     if row.startswith("headline"):
         return HEADLINE
     if row.startswith("rivals-"):

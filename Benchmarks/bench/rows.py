@@ -11,8 +11,8 @@ import time
 import urllib.error
 import urllib.request
 
-from . import (bulk_rows, call_rows, headline_rows, load, loss_rows, production_rows, rival_rows, scale_rows, sdk_rows,
-               storm_rows, tls_rows, udp_rows, wan_rows)
+from . import (bulk_rows, call_rows, feature_rows, headline_rows, load, loss_rows, production_rows, rival_rows,
+               scale_rows, sdk_rows, storm_rows, tls_rows, udp_rows, wan_rows)
 from .figure import Figure
 from .process import BenchError, Meter, Stage, free_ports, rss_kib
 from .subjects import (Chain, ENDPOINT, REPOSITORY, grpc_service, http_service, nginx_chain,
@@ -473,6 +473,7 @@ ROWS = {
     **bulk_rows.rows(alternate, fill),
     **headline_rows.ROWS,
     **rival_rows.ROWS,
+    **feature_rows.ROWS,
     "defaults": defaults,
     "small": small,
     "tokens": tokens,

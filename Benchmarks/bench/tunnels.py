@@ -48,6 +48,7 @@ class Layout:
     dialed: int = 0
     # Otherwise a program logs only warnings, and has no access log.
     has_default_logs: bool = False
+    endpoint: str = ENDPOINT
 
     def file(self, settings: dict[str, Any]) -> str:
         return str(self.stage.write(f"{secrets.token_hex(8)}.json", json.dumps(settings)))
@@ -64,7 +65,7 @@ def piko_commands(program: str, flags: list[str], at: Layout) -> Commands:
         "admin": {"bind_addr": f"{HOME}:{admin}"},
         "cluster": {"gossip": {"bind_addr": f"{HOME}:{gossip}"}},
     }
-    service = ["tcp", ENDPOINT, f"{HOME}:{at.service}"]
+    service = ["tcp", at.endpoint, f"{HOME}:{at.service}"]
     if not at.has_default_logs:
         settings["proxy"]["access_log"] = {"disable": True}
         service.append("--access-log.disable")
@@ -95,10 +96,10 @@ def frp_commands(protocol: str, multiplexes: bool, at: Layout) -> Commands:
     if protocol == "kcp":
         server["kcpBindPort"] = at.upstream
 
-    proxy: dict[str, Any] = {"name": ENDPOINT, "localIP": HOME, "localPort": at.service}
+    proxy: dict[str, Any] = {"name": at.endpoint, "localIP": HOME, "localPort": at.service}
     if at.path is Path.HTTP:
         server["vhostHTTPPort"] = at.port
-        proxy |= {"type": "http", "customDomains": [HOST]}
+        proxy |= {"type": "http", "customDomains": [f"{at.endpoint}.localhost"]}
     elif at.path is Path.PORT:
         proxy |= {"type": "tcp", "remotePort": at.port}
     else:
