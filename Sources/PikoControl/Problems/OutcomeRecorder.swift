@@ -22,10 +22,13 @@ final class OutcomeRecorder {
         private(set) var all: [Key: OutcomeTally] = [:]
         private var last: (key: Key, tally: OutcomeTally)?
 
+        init(capacity: Int = 0) { all.reserveCapacity(capacity) }
+
         mutating func findOrCreateTally(of key: Key) -> OutcomeTally {
             if let last, last.key == key { return last.tally }
-            let tally = all[key] ?? OutcomeTally()
-            all[key] = tally
+            let known = all[key]
+            let tally = known ?? OutcomeTally()
+            if known == nil { all[key] = tally }
             last = (key, tally)
             return tally
         }
@@ -33,6 +36,9 @@ final class OutcomeRecorder {
 
     /// Maximum number of tokens kept for each caller and second. Some callers sign a token for each request.
     private static let maxTokens = 2
+    /// Maximum number of callers whose tokens are kept in one second. Each token costs a digest, and a busy caller is
+    /// among the first.
+    private static let maxCallersWithTokens = 128
     /// A TCP segment of this size fits into any path's MTU.
     private static let maxSmallPacket = 1200
 
@@ -68,7 +74,8 @@ final class OutcomeRecorder {
         guard !client.isForwarded, let token = client.checked, let grant = token.grant else { return }
         let caller = callers.findOrCreateTally(of: callerName(of: grant))
         caller.outcomes.add(outcome, cause: cause, isTCP: isTCP, isKnown: true)
-        if caller.tokens.count < Self.maxTokens, caller.tokens.last?.grant !== grant { caller.tokens.append(token) }
+        let hasRoom = caller.tokens.count < Self.maxTokens && callers.all.count <= Self.maxCallersWithTokens
+        if hasRoom, caller.tokens.last?.grant !== grant { caller.tokens.append(token) }
         if case .answered(let status) = outcome, status < 500, status != 429 { return }
         caller.outcomes.target = client.endpoint
     }
@@ -263,7 +270,7 @@ final class OutcomeRecorder {
 
         endpoints = OutcomeTalliesByKey()
         tunnels = OutcomeTalliesByKey()
-        callers = OutcomeTalliesByKey()
+        callers = OutcomeTalliesByKey(capacity: callers.all.count)
         unrouted = RefusalCounts()
         return batch
     }

@@ -79,7 +79,8 @@ struct KnownCallers: Sendable {
                 add(AcceptedToken(digest: digest, caller: caller, acceptedAt: now.rounded()))
             }
             for (name, outcomes) in batch.callers where outcomes.successes > 0 {
-                var entry = entries[name] ?? CallerStatistics(name: name)
+                // With very many callers, a batch has the tokens of only some.
+                guard var entry = entries[name] else { continue }
                 entry.weight += outcomes.successes
                 entry.lastSuccess = now.rounded()
                 entry.isMain = (entry.weight + remoteWeights[name, default: 0]) * 2 > total

@@ -152,12 +152,18 @@ struct RequestOutcomeWindow: Sendable {
         var requests = UInt64(0)
         var failed = UInt64(0)
         var rows: [NodeDiagnosticFacts.RequestSummary] = []
-        for name in Array(endpoints.keys) {
-            endpoints[name]?.buckets.removeAll { now.distance(to: $0.start) >= Self.length }
-            let hasSlowed = endpoints[name]?.detectResponseSlowdown(now: now) ?? false
-            let memory = watched.contains(name) || endpoints[name]?.row.abandoned != nil ? Self.memory : Self.length
-            guard let endpoint = endpoints[name], now.distance(to: endpoint.lastUse) < memory else {
-                endpoints[name] = nil
+        var expired: [String] = []
+        // By index, because a node may have tens of thousands of callers.
+        var next = endpoints.startIndex
+        while next != endpoints.endIndex {
+            endpoints.values[next].buckets.removeAll { now.distance(to: $0.start) >= Self.length }
+            let hasSlowed = endpoints.values[next].detectResponseSlowdown(now: now)
+            let (name, endpoint) = endpoints[next]
+            endpoints.formIndex(after: &next)
+
+            let memory = watched.contains(name) || endpoint.row.abandoned != nil ? Self.memory : Self.length
+            guard now.distance(to: endpoint.lastUse) < memory else {
+                expired.append(name)
                 continue
             }
 
@@ -190,6 +196,7 @@ struct RequestOutcomeWindow: Sendable {
             }
             if row.isAffected || watched.contains(name) { rows.append(row) }
         }
+        for name in expired { endpoints[name] = nil }
 
         func severityRank(_ row: NodeDiagnosticFacts.RequestSummary) -> UInt64 {
             row.isAffected ? row.failed + (row.refused ?? 0) + 1 : 0
