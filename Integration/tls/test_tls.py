@@ -13,7 +13,7 @@ import time
 
 import pytest
 
-from harness.certificates import Authority
+from harness.certificates import Authority, openssl
 from harness.piko import listening
 from harness.usage import eventually
 from peer import http1, tls
@@ -218,14 +218,17 @@ def test_the_systems_roots_are_the_default(piko, authority, service):
 @pytest.mark.parametrize(("cas", "is_trusted"), [
     (["stranger", "namesake", "own", "namesake"], True), (["stranger", "namesake"], False), (["stranger", "own, as CRLF"], True),
     (["stranger", "own, with trust settings"], True), (["stranger", "own, commented out"], False), (["stranger", "leaf"], True),
+    (["stranger", "own, respelled"], True),
 ])
 def test_a_ca_is_found_among_the_others_of_the_systems_bundle(piko, authority, tmp_path, cas, is_trusted):
     """Only the subjects of the bundle are read in advance."""
     own, leaf = pathlib.Path(authority.roots).read_text(), authority.identity()
+    openssl("req", "-x509", "-key", authority.key, "-subj", f"/CN= {authority.name.upper()}", "-out", tmp_path / "respelled.pem")
     texts = {
         "stranger": pathlib.Path(Authority(tmp_path, "stranger").roots).read_text(),
         "namesake": pathlib.Path(Authority(tmp_path, authority.name).roots).read_text(),
         "own": own,
+        "own, respelled": (tmp_path / "respelled.pem").read_text(),
         "own, as CRLF": own.replace("\n", "\r\n"),
         "own, with trust settings": own.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"),
         "own, commented out": own.replace("-----BEGIN", "# -----BEGIN"),

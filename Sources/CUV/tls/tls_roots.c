@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // The system's CAs. Parsing all of them costs more than the rest of a start, and a handshake needs one. So only their
-// subjects are read in advance, and OpenSSL asks for a certificate by its subject. The hashed directory would do the
+// subjects are hashed in advance, and OpenSSL asks for a certificate by its subject. The hashed directory would do the
 // same, but many images lack it, and it can differ from the bundle. Any thread.
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -20,7 +20,7 @@ enum {
 };
 
 typedef struct root {
-    X509_NAME *subject;
+    uint32_t subject;    // its hash
     const char *pem;     // in the bundle's text
     X509 *certificate;   // NULL until it is needed
 } root;
@@ -34,26 +34,49 @@ typedef struct bundle {
 
 static const char begin_any[] = "-----BEGIN ", begin_certificate[] = "-----BEGIN CERTIFICATE-----";
 
-// The subject follows the optional version and four more fields of the TBSCertificate (RFC 5280 4.1). Returns NULL if
-// it does not end within these bytes.
-static X509_NAME *subject_in(const uint8_t *der, long count) {
+// Names are equal whatever their case, spaces and string types (RFC 5280 7.1), so only ASCII letters and digits count.
+// Never returns 0. OpenSSL's canonical form would cost 100,000 instructions.
+static uint32_t hash_name(const uint8_t *der, long count) {
+    const uint8_t *end = der + count;
+    uint32_t hash = 1;
+    while (der < end) {
+        long length;
+        int tag, class, form = ASN1_get_object(&der, &length, &tag, &class, end - der);
+        if (form & 0x80) break;
+        if (form & V_ASN1_CONSTRUCTED) continue;
+
+        long width = tag == V_ASN1_UNIVERSALSTRING ? 4 : tag == V_ASN1_BMPSTRING ? 2 : 1;
+        for (long at = 0; tag != V_ASN1_OBJECT && at + width <= length; at += width) {
+            uint32_t code = 0;
+            for (long i = 0; i < width; i++) code = code << 8 | der[at + i];
+            if (code - 'A' < 26) code += 'a' - 'A';
+            if (code - 'a' < 26 || code - '0' < 10) hash += 2 * code * code * code;
+        }
+        der += length;
+    }
+    return hash;
+}
+
+// The subject follows the optional version and four more fields of the TBSCertificate (RFC 5280 4.1). Returns its hash,
+// or 0 if it does not end within these bytes.
+static uint32_t subject_in(const uint8_t *der, long count) {
     const uint8_t *end = der + count;
     long length;
     int tag, class;
     for (int outer = 0; outer < 2; outer++) {
         const uint8_t *before = der;
         ASN1_get_object(&der, &length, &tag, &class, end - der);  // reports that the content is cut off
-        if (der == before || tag != V_ASN1_SEQUENCE) return NULL;
+        if (der == before || tag != V_ASN1_SEQUENCE) return 0;
     }
-    for (int field = 0; field < 4; field += class == V_ASN1_UNIVERSAL) {
-        if (ASN1_get_object(&der, &length, &tag, &class, end - der) & 0x80) return NULL;
+    for (int field = 0; field < 5; field += class == V_ASN1_UNIVERSAL) {
+        if (der >= end || ASN1_get_object(&der, &length, &tag, &class, end - der) & 0x80) return 0;
         der += length;
     }
-    return d2i_X509_NAME(NULL, &der, end - der);
+    return hash_name(der - length, length);
 }
 
 // Decodes lines of base64 until they contain the subject. Most subjects end within the first six.
-static X509_NAME *subject_of(const char *line) {
+static uint32_t subject_of(const char *line) {
     uint8_t der[MAX_START];
     size_t count = 0;
     for (size_t wanted = 288; wanted <= MAX_START; wanted += 288) {
@@ -62,14 +85,14 @@ static X509_NAME *subject_of(const char *line) {
             size_t length = strcspn(line, "\r\n");
             if (*line == '-' || length == 0 || count + length > sizeof der) break;
             int decoded = EVP_DecodeBlock(der + count, (const uint8_t *)line, (int)length);
-            if (decoded < 0) return NULL;
+            if (decoded < 0) return 0;
             count += (size_t)decoded;
             line += length;
         }
-        X509_NAME *subject = subject_in(der, (long)count);
+        uint32_t subject = subject_in(der, (long)count);
         if (subject) return subject;
     }
-    return NULL;
+    return 0;
 }
 
 static char *read_text(const char *path) {
@@ -84,10 +107,7 @@ static char *read_text(const char *path) {
 
 static void free_bundle(bundle *all) {
     if (!all) return;
-    for (size_t i = 0; i < all->count; i++) {
-        X509_NAME_free(all->roots[i].subject);
-        X509_free(all->roots[i].certificate);
-    }
+    for (size_t i = 0; i < all->count; i++) X509_free(all->roots[i].certificate);
     pthread_mutex_destroy(&all->lock);
     free(all->text);
     free(all);
@@ -109,7 +129,7 @@ static bundle *index_bundle(const char *path) {
     for (const char *at = text; (at = strstr(at, begin_any)); at++) {
         // A line that is commented out begins no certificate.
         bool is_ordinary = (at == text || at[-1] == '\n') && !strncmp(at, begin_certificate, strlen(begin_certificate));
-        X509_NAME *subject = is_ordinary ? subject_of(at + strlen(begin_certificate)) : NULL;
+        uint32_t subject = is_ordinary ? subject_of(at + strlen(begin_certificate)) : 0;
         if (!subject) {
             free_bundle(all);
             return NULL;
@@ -129,15 +149,19 @@ static X509 *parse_root(const root *entry) {
 
 // Adds all certificates with this subject to the store, where OpenSSL chooses among them.
 static int find_by_subject(X509_LOOKUP *lookup, X509_LOOKUP_TYPE type, const X509_NAME *name, X509_OBJECT *found) {
-    if (type != X509_LU_X509) return 0;
+    const uint8_t *der;
+    size_t count;
+    if (type != X509_LU_X509 || X509_NAME_get0_der(name, &der, &count) != 1) return 0;
+    uint32_t subject = hash_name(der, (long)count);
     bundle *all = X509_LOOKUP_get_method_data(lookup);
     X509 *match = NULL;
 
     pthread_mutex_lock(&all->lock);
     for (root *entry = all->roots; entry < all->roots + all->count; entry++) {
-        if (X509_NAME_cmp(entry->subject, name) != 0) continue;
+        if (entry->subject != subject) continue;
         if (!entry->certificate) entry->certificate = parse_root(entry);
-        if (entry->certificate && X509_STORE_add_cert(X509_LOOKUP_get_store(lookup), entry->certificate) == 1)
+        if (!entry->certificate || X509_NAME_cmp(X509_get_subject_name(entry->certificate), name) != 0) continue;
+        if (X509_STORE_add_cert(X509_LOOKUP_get_store(lookup), entry->certificate) == 1 && !match)
             match = entry->certificate;
     }
     pthread_mutex_unlock(&all->lock);
