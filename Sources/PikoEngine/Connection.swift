@@ -265,11 +265,20 @@ public final class Connection {
     public var isReset: Bool { stream.map { cuv_tcp_is_reset($0) } ?? true }
     /// For how long the peer's system has sent nothing, although data waits for its acknowledgement. 0 if
     /// none waits, and for connections that do not run on TCP.
-    public var unheardFor: TimeAmount { .milliseconds(stream.map { UInt64(cuv_tcp_unheard_ms($0)) } ?? 0) }
+    public var unheardFor: TimeAmount {
+        let delivery: cuv_delivery = ownDelivery
+        return .milliseconds(delivery.awaits_ack ? UInt64(delivery.ack_ms) : 0)
+    }
     /// For how long no data has arrived, and with `countsAcks` no acknowledgement either. 0 for
     /// connections that do not run on TCP.
     public func silence(countsAcks: Bool) -> TimeAmount {
-        .milliseconds(stream.map { UInt64(cuv_tcp_silent_ms($0, countsAcks)) } ?? 0)
+        let delivery: cuv_delivery = ownDelivery
+        return .milliseconds(UInt64(countsAcks ? min(delivery.ack_ms, delivery.data_ms) : delivery.data_ms))
+    }
+    /// All zeros if other streams share the socket.
+    var ownDelivery: cuv_delivery {
+        guard let delivery = stream.map({ cuv_stream_delivery($0) }), !delivery.is_shared else { return .init() }
+        return delivery
     }
     /// "tcp", "tls", "ws" or "yamux".
     public var carrier: String { stream.map { String(cString: cuv_stream_carrier($0)) } ?? "closed" }

@@ -83,7 +83,10 @@ public final class ResumableConnection {
     public var silence: TimeAmount { .milliseconds(connection.stream.map { cuv_resume_silent_ms($0) } ?? 0) }
 
     /// The bytes that TCP retransmits in vain on the carrier.
-    public var stuckBytes: Int { connection.stream.map { cuv_tcp_stuck_bytes($0) } ?? 0 }
+    public var stuckBytes: Int {
+        let delivery: cuv_delivery = connection.ownDelivery
+        return delivery.retries > 0 ? delivery.unacknowledged : 0
+    }
 
     /// Tells the peer that this process is about to end. From now on, the peer does not wait if the carrier breaks.
     public func leave() { connection.stream.map { cuv_resume_leave($0) } }
@@ -162,7 +165,7 @@ extension Connection {
     public var unacknowledged: (count: Int, isEndToEnd: Bool)? {
         guard let stream else { return nil }
         let count = Int(cuv_resume_unacknowledged(stream))
-        return count >= 0 ? (count, true) : (queued + cuv_tcp_unacknowledged(stream), false)
+        return count >= 0 ? (count, true) : (queued + ownDelivery.unacknowledged, false)
     }
 
     /// Resets a resumable connection, and reports to its peer that this process has given it up.

@@ -19,10 +19,8 @@ static struct world {
 #define cuv_timer_arm(timer, ms) ((void)(world.due = world.now + (ms)))
 #define cuv_timer_disarm(timer) ((void)(world.due = OFF))
 #define cuv_timer_free(timer) cuv_timer_disarm(timer)
-#define cuv_yamux_session(stream) NULL
 #define cuv_stream_queued(stream) 0
-#define cuv_tcp_unacknowledged(stream) world.backlog
-#define cuv_tcp_acknowledged(stream, count) ((void)(stream), *(count) = world.delivered)
+#define cuv_stream_delivery(stream) ((cuv_delivery){.acknowledged = world.delivered, .unacknowledged = world.backlog})
 #define ws_is_websocket(stream) true
 #define ws_ping(stream) (world.pings++, world.pongs)
 #define ws_pong_count(stream) world.pongs

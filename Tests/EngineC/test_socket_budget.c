@@ -313,7 +313,7 @@ static void a_socket_stays_charged_until_its_peer_has_read(void) {
     link_state *link = dial(1);
     size_t written = 0;
     shutdown(link->peer, SHUT_WR);
-    for (; cuv_tcp_unacknowledged(link->stream) < PIECE; written += PIECE) {
+    for (; cuv_stream_delivery(link->stream).unacknowledged < PIECE; written += PIECE) {
         CHECK_EQUAL(cuv_stream_write(link->stream, zeroes, PIECE, false), 0);
         usleep(50000);   // acknowledgements are delayed
     }

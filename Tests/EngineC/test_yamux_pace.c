@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
 // A session on a slow path: queue sizes, the order of short and long streams, and signs of life.
-#include "net/tcp_pace.h"
+#include "core/path.h"
 #include "yamux_fixture.h"
 
 static const uint8_t zeroes[FIRST];

@@ -58,24 +58,28 @@ typedef struct cuv_owner {
     void (*on_closed)(void *ctx, cuv_stream *stream, int status);
 } cuv_owner;
 
-/// The operations that each stream implementation provides. Only the stream core (stream.c) calls them.
-typedef struct cuv_stream_ops {
-    const char *name;                                                    ///< "tcp", "tls", "ws", "yamux"
-    void (*read_start)(cuv_stream *stream);                              ///< NULL: always reads within its window
-    void (*read_stop)(cuv_stream *stream);                               ///< NULL: notices by itself
-    int (*write)(
-        cuv_stream *stream, const cuv_span *spans, int count,
-        bool more);                                                      ///< sends or queues all bytes, or fails
-    int (*shut)(cuv_stream *stream);                                     ///< half-closes after sending the queue
-    void (*close)(cuv_stream *stream);                                   ///< closes after sending the queue
-    void (*abort)(cuv_stream *stream, int error);                        ///< closes now, with a reset if possible
-    /// `bytes` is 0 if the reader needs more bytes before it can consume any.
-    void (*grant)(cuv_stream *stream, size_t bytes);                     ///< returns window credit; NULL: no window
-    void (*release)(cuv_stream *stream);              ///< called after on_closed; frees the stream's memory
-    size_t (*undelivered)(const cuv_stream *stream);  ///< bytes that an abort would discard; NULL: `queued`
-    uint64_t (*progress)(const cuv_stream *stream);   ///< see cuv_stream_progress; NULL: that of the carrier
-    void (*report_progress)(cuv_stream *stream);      ///< see cuv_stream_report_progress; NULL: to the carrier
-} cuv_stream_ops;
+/// What the system has measured of a connection's path.
+typedef struct cuv_path_stats {
+    uint64_t rate;            ///< bytes per second that the congestion window allows
+    uint32_t segment;         ///< payload of a full packet
+    uint32_t shortest_us;     ///< shortest round trip
+    uint32_t round_trip_us;   ///< smoothed round trip
+    uint32_t retransmitted;   ///< packets that were retransmitted so far
+    bool is_saturated;        ///< bytes wait for the path
+    bool is_known;            ///< false for a Unix socket, and on systems other than Linux; the rest is then 0
+} cuv_path_stats;
+
+/// What the peer's system has taken of a connection's bytes. Only TCP on Linux has times and retries.
+typedef struct cuv_delivery {
+    uint64_t acknowledged;    ///< grows whenever it acknowledges new bytes, also out of order
+    size_t unacknowledged;    ///< bytes that our system still holds, if it can tell
+    uint32_t data_ms;         ///< since the last data arrived
+    uint32_t ack_ms;          ///< since the last acknowledgement
+    uint32_t retries;         ///< retransmissions and probes in a row that are unanswered
+    bool is_pending;          ///< our system still holds bytes
+    bool awaits_ack;          ///< it has sent some of them
+    bool is_shared;           ///< the stream is one of a session, so all of this includes the other streams
+} cuv_delivery;
 
 /// A place in a list (see list.h). Only for stream implementations, like cuv_hook.
 typedef struct cuv_link {
@@ -99,7 +103,7 @@ typedef struct cuv_tap {
 
 /// The fields are for stream implementations only.
 struct cuv_stream {
-    const cuv_stream_ops *ops;
+    const struct cuv_stream_ops *ops;
     cuv_loop *loop;
     cuv_stream *carrier;   ///< the stream that this one runs on and owns; NULL: none, or it has closed
     const cuv_reader *reader;
@@ -173,6 +177,9 @@ uint64_t cuv_stream_progress(const cuv_stream *stream);
 /// Tells the sender that its bytes still move toward their receiver, although no window update is due. No effect on
 /// a stream that has no window. Loop thread only.
 void cuv_stream_report_progress(cuv_stream *stream);
+/// Asks the connection that carries the stream. All fields are 0 once it is closing. It costs a system call.
+/// Loop thread only.
+cuv_delivery cuv_stream_delivery(const cuv_stream *stream);
 
 /// Half-closes the stream after sending the queue: the peer reads EOF. Later writes return CUV_E_CLOSED. Returns 0 or
 /// an error. Further calls have no effect. Loop thread only.

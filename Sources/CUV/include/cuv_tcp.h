@@ -56,23 +56,6 @@ bool cuv_tcp_is_reset(const cuv_stream *stream);
 /// Call it if more of a message must follow. No effect if the stream does not run on TCP. Loop thread only.
 void cuv_tcp_acknowledge(cuv_stream *stream);
 
-/// Writes to *acknowledged a number that grows whenever the peer's system acknowledges new bytes, also out of order.
-/// Returns whether the system still holds bytes that were not acknowledged. Writes 0 and returns false if the stream
-/// does not run on TCP. Loop thread only.
-bool cuv_tcp_acknowledged(const cuv_stream *stream, uint64_t *acknowledged);
-/// Returns how many bytes the system holds that the peer's system has not acknowledged; 0 if the stream does not run on
-/// TCP. Loop thread only.
-size_t cuv_tcp_unacknowledged(const cuv_stream *stream);
-/// The same, but 0 unless the system is retransmitting them after a timeout. Linux only. Loop thread only.
-size_t cuv_tcp_stuck_bytes(const cuv_stream *stream);
-
-/// Returns for how many milliseconds the peer's system has sent nothing, although bytes wait for its acknowledgement.
-/// Returns 0 if none wait, on systems other than Linux, and if the stream does not run on TCP. Loop thread only.
-uint32_t cuv_tcp_unheard_ms(const cuv_stream *stream);
-/// Returns for how many milliseconds no data has arrived, and with `counts_acks` no acknowledgement either. Returns 0
-/// on systems other than Linux, and if the stream does not run on TCP. Loop thread only.
-uint32_t cuv_tcp_silent_ms(const cuv_stream *stream, bool counts_acks);
-
 /// Writes the address of the peer to *out. Returns 0, or an error: UV_EINVAL if the stream does not run on TCP.
 /// Loop thread only.
 int cuv_tcp_peer_address(const cuv_stream *stream, cuv_address *out);
@@ -97,8 +80,6 @@ void cuv_tcp_bound_receiving(cuv_stream *stream);
 void cuv_tcp_set_congestion_control(cuv_stream *stream, const char *name);
 /// Returns 0, or the error with which the system refuses that. Any thread.
 int cuv_tcp_check_congestion_control(const char *name);
-/// Sets how many unsent bytes the system keeps. No effect if the stream does not run on TCP. Loop thread only.
-void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes);
 /// Sets after how many seconds of silence the system sends keep-alive probes: 1 to 32,767 instead of 60. No effect if
 /// the stream does not run on TCP. Loop thread only.
 void cuv_tcp_set_probe_idle(cuv_stream *stream, uint32_t seconds);

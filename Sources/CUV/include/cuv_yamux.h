@@ -161,7 +161,7 @@ void cuv_yamux_measure(cuv_yamux *session);
 void cuv_yamux_check_peer(cuv_yamux *session);
 /// Returns the carrier, or NULL after it has closed. Loop thread only.
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
-/// Returns cuv_tcp_stuck_bytes of the connection below all sessions. Loop thread only.
+/// Returns how many bytes TCP retransmits in vain on the connection below all sessions. Loop thread only.
 size_t cuv_yamux_stuck_bytes(const cuv_yamux *session);
 /// Returns the time since the peer was last heard if something was sent since, and otherwise 0. Loop thread only.
 uint64_t cuv_yamux_unanswered_ms(const cuv_yamux *session);

@@ -3,9 +3,7 @@
 // timer. Loop thread only.
 #include "path_monitor.h"
 
-#include "cuv_tcp.h"
 #include "cuv_timer.h"
-#include "cuv_yamux.h"
 #include "ws/ws_stream.h"
 
 enum {
@@ -60,18 +58,10 @@ static uint64_t next_ping_ms(const path_monitor *watch) {
     return watch->is_shared ? NEVER : watch->proof_ms + IDLE_MS;
 }
 
-// Returns the stream whose TCP socket carries the path: the carrier itself, or the connection of the yamux session that
-// the carrier is a stream of.
-static const cuv_stream *underlying_connection(const path_monitor *watch) {
-    const cuv_yamux *session = cuv_yamux_session(cuv_stream_bottom(watch->carrier));
-    const cuv_stream *shared = session ? cuv_yamux_carrier(session) : NULL;
-    return shared ? shared : watch->carrier;
-}
-
 static void send_ping(path_monitor *watch, uint64_t now) {
-    const cuv_stream *connection = underlying_connection(watch);
-    cuv_tcp_acknowledged(connection, &watch->delivered);
-    uint64_t backlog = cuv_stream_queued(connection) + cuv_tcp_unacknowledged(connection);
+    cuv_delivery delivery = cuv_stream_delivery(watch->carrier);
+    uint64_t backlog = cuv_stream_queued(watch->carrier) + delivery.unacknowledged;
+    watch->delivered = delivery.acknowledged;
     watch->ahead = backlog < RECORD ? backlog : RECORD;
 
     watch->is_pinging = true;
@@ -90,7 +80,7 @@ static void extend_timeout_on_progress(path_monitor *watch, uint64_t now) {
     if (watch->ahead == 0 || watch->is_stalled) return;
 
     uint64_t before = watch->delivered;
-    cuv_tcp_acknowledged(underlying_connection(watch), &watch->delivered);
+    watch->delivered = cuv_stream_delivery(watch->carrier).acknowledged;
     if (watch->delivered <= before) return;
 
     uint64_t progress = watch->delivered - before;

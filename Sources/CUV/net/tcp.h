@@ -58,8 +58,8 @@ typedef struct cuv_tcp {
     uint32_t turn_bytes;           // bytes read in that iteration
     uint8_t pieces;                // while above 0, pieces are acknowledged at once (avoid_nagle_stall)
     uint8_t backlog_score;         // how often the socket lately held more than a scratch buffer
-    uint8_t saturation;            // how often bytes lately waited for the path (tcp_pace.c)
-    bool is_paced;                 // the limit for unsent bytes follows the speed of the path (tcp_pace.h)
+    bool is_paced;                 // the limit for unsent bytes is exact (core/path.h)
+    bool spreads;                  // the system paces its packets
     cuv_rate read_rate;            // of long reads
     uint64_t read_at;              // when bytes were last read, in milliseconds of the loop's clock
     uint64_t written_at_read;      // bytes_written at the last read
@@ -73,7 +73,7 @@ typedef struct cuv_tcp {
 
 /// The limits for the unsent bytes that the system buffers for a new connection and for a fast one. In many small
 /// pieces, these bytes take 2.4 times as much memory. More would only delay the other streams of a tunnel.
-enum { CUV_TCP_UNSENT_FIRST = 32 * 1024, CUV_TCP_UNSENT = 128 * 1024 };
+enum { CUV_TCP_UNSENT_FIRST = 32 * 1024, CUV_TCP_UNSENT = CUV_MAX_UNSENT };
 
 extern const cuv_stream_ops cuv_tcp_ops;
 
@@ -94,9 +94,9 @@ static inline cuv_tcp *open_tcp_below(const cuv_stream *stream) {
 /// Returns how many bytes the system has not accepted yet. Unlike `queued`, it follows a partial write.
 static inline size_t cuv_tcp_unwritten(const cuv_tcp *tcp) { return tcp->queue.count + tcp->handle.write_queue_size; }
 
-/// Returns how many bytes the system has accepted.
-static inline uint64_t cuv_tcp_written(const cuv_stream *stream) {
-    return stream->bytes_written - cuv_tcp_unwritten(cuv_tcp_of(stream));
+static inline cuv_delivery cuv_tcp_delivery(const cuv_stream *stream) {
+    const cuv_tcp *tcp = cuv_tcp_of(stream);
+    return cuv_tcp_fd_read_delivery(cuv_tcp_fd(tcp), stream->bytes_written - cuv_tcp_unwritten(tcp));
 }
 
 /// Creates a stream from a connected or new socket. Returns NULL with *error set on failure. Takes ownership of the

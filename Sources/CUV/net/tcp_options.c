@@ -56,11 +56,6 @@ void cuv_tcp_bound_receiving(cuv_stream *stream) {
     if (tcp) cuv_tcp_memory_bound_receiving(tcp);
 }
 
-void cuv_tcp_bound_unsent(cuv_stream *stream, int bytes) {
-    cuv_tcp *tcp = open_tcp_below(stream);
-    if (tcp) cuv_tcp_memory_bound_unsent(tcp, bytes);
-}
-
 void cuv_tcp_prepare_orphan(int fd) { cuv_tcp_fd_limit_retransmit_delay(fd, ORPHAN_RETRANSMIT_MS); }
 
 void cuv_tcp_set_options(int fd) {

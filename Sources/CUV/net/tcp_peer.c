@@ -30,40 +30,6 @@ void cuv_tcp_acknowledge(cuv_stream *stream) {
     if (tcp) cuv_tcp_fd_send_ack_now(cuv_tcp_fd(tcp));
 }
 
-bool cuv_tcp_acknowledged(const cuv_stream *stream, uint64_t *acknowledged) {
-    const cuv_tcp *tcp = open_tcp_below(stream);
-    *acknowledged = 0;
-    return tcp &&
-           cuv_tcp_fd_acknowledged(cuv_tcp_fd(tcp), cuv_tcp_written(&tcp->stream), acknowledged);
-}
-
-static cuv_peer_silence read_peer_silence(const cuv_stream *stream) {
-    const cuv_tcp *tcp = open_tcp_below(stream);
-    return tcp ? cuv_tcp_fd_read_peer_silence(cuv_tcp_fd(tcp)) : (cuv_peer_silence){0};
-}
-
-static uint32_t silent_ms(cuv_peer_silence silence, bool counts_acks) {
-    return counts_acks && silence.ack_ms < silence.data_ms ? silence.ack_ms : silence.data_ms;
-}
-
-uint32_t cuv_tcp_unheard_ms(const cuv_stream *stream) {
-    cuv_peer_silence silence = read_peer_silence(stream);
-    return silence.awaits_ack ? silence.ack_ms : 0;
-}
-
-uint32_t cuv_tcp_silent_ms(const cuv_stream *stream, bool counts_acks) {
-    return silent_ms(read_peer_silence(stream), counts_acks);
-}
-
-size_t cuv_tcp_unacknowledged(const cuv_stream *stream) {
-    const cuv_tcp *tcp = open_tcp_below(stream);
-    return tcp ? cuv_tcp_fd_unacknowledged(cuv_tcp_fd(tcp)) : 0;
-}
-
-size_t cuv_tcp_stuck_bytes(const cuv_stream *stream) {
-    return read_peer_silence(stream).retries > 0 ? cuv_tcp_unacknowledged(stream) : 0;
-}
-
 // Detects a vanished peer with a timer that checks when its last TCP segment arrived. Keep-alive probes are not enough,
 // because they cover only idle connections. TCP_USER_TIMEOUT would also close the connection of a database that waits
 // for a lock and does not read. The timer also requires unanswered retries, because zero window probes can be minutes
@@ -73,10 +39,10 @@ enum { VANISHED_MS = 30000, RECHECK_MS = 1000, PROBE_IDLE_S = 15, PROBE_INTERVAL
 enum { MIN_RETRIES_OF_QUIET_PEER = 5 };
 
 static void fail_if_peer_vanished(cuv_tcp *tcp, uint8_t min_retries) {
-    cuv_peer_silence silence = cuv_tcp_fd_read_peer_silence(cuv_tcp_fd(tcp));
-    uint32_t elapsed_ms = silent_ms(silence, true);
+    cuv_delivery delivery = cuv_tcp_delivery(&tcp->stream);
+    uint64_t elapsed_ms = cuv_smaller(delivery.ack_ms, delivery.data_ms);
     if (elapsed_ms < VANISHED_MS) return cuv_timer_arm(tcp->timer, VANISHED_MS - elapsed_ms);
-    if (silence.retries < min_retries) return cuv_timer_arm(tcp->timer, RECHECK_MS);
+    if (delivery.retries < min_retries) return cuv_timer_arm(tcp->timer, RECHECK_MS);
     cuv_tcp_fail(tcp, CUV_E_TIMEOUT);
 }
 

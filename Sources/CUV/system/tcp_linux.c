@@ -136,25 +136,29 @@ static struct tcp_info read_tcp_info(int fd) {
     return info;
 }
 
-bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged) {
+cuv_delivery cuv_tcp_fd_read_delivery(int fd, uint64_t written) {
+    struct tcp_info info = read_tcp_info(fd);
+    cuv_delivery delivery = {
+        // After a lost segment, bytes_acked stops growing for a round trip, which takes seconds on a full, slow link.
+        // `delivered` also counts the segments that arrive out of order.
+        .acknowledged = info.tcpi_bytes_acked + info.tcpi_delivered,
+        .data_ms = info.tcpi_last_data_recv, .ack_ms = info.tcpi_last_ack_recv,
+        .retries = (uint32_t)info.tcpi_retransmits + info.tcpi_probes,
+        .is_pending = info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0, .awaits_ack = info.tcpi_unacked > 0};
+
     if (!cuv_tcp_supported().reports_unacknowledged) {
         // The kernel accepts more only when the peer has taken some.
-        *acknowledged = written;
-        return poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, 0) == 0;
-    }
-
-    struct tcp_info info = read_tcp_info(fd);
-    if (info.tcpi_state == 0) {
+        delivery.acknowledged = written;
+        delivery.is_pending = poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, 0) == 0;
+    } else if (info.tcpi_state == 0) {
         // A Unix socket counts the memory of what its peer has not read. That can exceed `written`, so this may wrap.
-        size_t unread = cuv_tcp_fd_unacknowledged(fd);
-        *acknowledged = written - unread;
-        return unread > 0;
+        delivery.unacknowledged = cuv_tcp_fd_unacknowledged(fd);
+        delivery.acknowledged = written - delivery.unacknowledged;
+        delivery.is_pending = delivery.unacknowledged > 0;
+    } else {
+        delivery.unacknowledged = cuv_tcp_fd_unacknowledged(fd);
     }
-
-    // After a lost segment, bytes_acked stops growing for a round trip, which takes seconds on a full, slow link.
-    // `delivered` also counts the segments that arrive out of order.
-    *acknowledged = info.tcpi_bytes_acked + info.tcpi_delivered;
-    return info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0;
+    return delivery;
 }
 
 size_t cuv_tcp_fd_unacknowledged(int fd) {
@@ -175,15 +179,8 @@ cuv_path_stats cuv_tcp_fd_read_path_stats(int fd) {
     return (cuv_path_stats){
         .rate = (uint64_t)info.tcpi_snd_cwnd * info.tcpi_snd_mss * 1000000 / info.tcpi_rtt,
         .segment = info.tcpi_snd_mss, .shortest_us = info.tcpi_min_rtt, .round_trip_us = info.tcpi_rtt,
-        .retransmitted = info.tcpi_total_retrans,
+        .retransmitted = info.tcpi_total_retrans, .is_known = true,
         // A peer that reads slowly also leaves bytes unsent, but then none are in flight.
         .is_saturated = info.tcpi_notsent_bytes > 0 && info.tcpi_unacked > 0};
-}
-
-cuv_peer_silence cuv_tcp_fd_read_peer_silence(int fd) {
-    struct tcp_info info = read_tcp_info(fd);
-    return (cuv_peer_silence){
-        .data_ms = info.tcpi_last_data_recv, .ack_ms = info.tcpi_last_ack_recv,
-        .retries = (unsigned)info.tcpi_retransmits + info.tcpi_probes, .awaits_ack = info.tcpi_unacked > 0};
 }
 #endif

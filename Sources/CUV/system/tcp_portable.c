@@ -87,10 +87,11 @@ int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count) {
 
 bool cuv_tcp_fd_awaits_fin_ack(int fd) { return cuv_tcp_fd_unacknowledged(fd) > 0; }
 
-bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged) {
+cuv_delivery cuv_tcp_fd_read_delivery(int fd, uint64_t written) {
     size_t waiting = cuv_tcp_fd_unacknowledged(fd);
-    *acknowledged = written > waiting ? written - waiting : 0;
-    return waiting > 0;
+    return (cuv_delivery){
+        .acknowledged = written > waiting ? written - waiting : 0, .unacknowledged = waiting,
+        .is_pending = waiting > 0};
 }
 
 cuv_path_stats cuv_tcp_fd_read_path_stats(int fd) {
@@ -101,10 +102,5 @@ cuv_path_stats cuv_tcp_fd_read_path_stats(int fd) {
 cuv_socket_memory cuv_tcp_fd_read_memory(int fd) {
     (void)fd;
     return (cuv_socket_memory){0};
-}
-
-cuv_peer_silence cuv_tcp_fd_read_peer_silence(int fd) {
-    (void)fd;
-    return (cuv_peer_silence){0};
 }
 #endif

@@ -6,7 +6,7 @@
 #include <sys/socket.h>
 #include <sys/uio.h>
 
-#include "net/tcp_pace.h"
+#include "cuv_stream.h"
 #include "system.h"
 
 /// What differs between kernels of one system. Older ones refuse an option, and gVisor accepts some without effect.
@@ -66,15 +66,14 @@ void cuv_tcp_fd_send_ack_now(int fd);
 /// Writes like uv_try_write, but makes the kernel apply the limit for unsent bytes exactly. For paced connections.
 int cuv_tcp_fd_write_paced(int fd, struct iovec *pieces, unsigned count);
 
-/// Sets *acknowledged to a counter that grows when the peer acknowledges data, and returns whether any bytes are still
-/// unacknowledged. `written` is the number of bytes that the kernel has accepted so far.
-bool cuv_tcp_fd_acknowledged(int fd, uint64_t written, uint64_t *acknowledged);
+/// `written` is the number of bytes that the kernel has accepted so far. Also for Unix sockets.
+cuv_delivery cuv_tcp_fd_read_delivery(int fd, uint64_t written);
 /// Returns how many bytes the system has accepted that the peer's system has not acknowledged. Also for Unix sockets.
 /// Without `reports_unacknowledged`, it returns 0.
 size_t cuv_tcp_fd_unacknowledged(int fd);
 /// After a shutdown: returns whether the FIN is still unacknowledged. Works without `reports_unacknowledged`.
 bool cuv_tcp_fd_awaits_fin_ack(int fd);
-/// Returns the kernel's measurements of the connection's path; all 0 if they are not available.
+/// Returns the kernel's measurements of the connection's path.
 cuv_path_stats cuv_tcp_fd_read_path_stats(int fd);
 
 /// The kernel memory of a socket in bytes, with its overhead. All fields are 0 on a system that does not report it.
@@ -85,15 +84,5 @@ typedef struct cuv_socket_memory {
 } cuv_socket_memory;
 
 cuv_socket_memory cuv_tcp_fd_read_memory(int fd);
-
-/// How long a peer has been silent at the TCP level. All fields are 0 on a system that does not report it.
-typedef struct cuv_peer_silence {
-    uint32_t data_ms;    ///< since the last data
-    uint32_t ack_ms;     ///< since the last acknowledgement
-    unsigned retries;    ///< retransmissions and probes in a row that are unanswered
-    bool awaits_ack;
-} cuv_peer_silence;
-
-cuv_peer_silence cuv_tcp_fd_read_peer_silence(int fd);
 
 #endif

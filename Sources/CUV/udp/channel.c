@@ -532,7 +532,7 @@ bool cuv_channel_add_lane(cuv_channel *channel, cuv_stream *stream) {
     lane *transport = channel->lanes;
     while (transport->stream) transport++;
     channel->open[channel->lane_count++] = transport;
-    cuv_tcp_bound_unsent(stream, UNSENT);
+    cuv_stream_limit_unsent(stream, (cuv_unsent_limit){.bytes = UNSENT});
     cuv_tcp_set_lost_timeout(stream, LOST_MS);
     cuv_tcp_set_probe_idle(stream, PROBE_IDLE_S);
     attach_stream(channel, transport, stream);

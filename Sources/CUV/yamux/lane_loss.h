@@ -6,7 +6,7 @@
 #ifndef LANE_LOSS_H
 #define LANE_LOSS_H
 
-#include "net/tcp_pace.h"
+#include "cuv_stream.h"
 
 /// Initialize it with zeros.
 typedef struct lane_loss_detector {

@@ -37,9 +37,10 @@ static void sample_tunnel_path(yamux_lanes *lanes, uint64_t now) {
 
     lanes->observed_ms = now;
     lanes->used_ms = now;
-    cuv_path_stats path = cuv_tcp_read_path_stats(lowest->carrier);
+    cuv_path_stats path = cuv_stream_path(session->carrier);
     lanes->round_trip_ms = (uint32_t)cuv_smaller(lanes->round_trip_ms, session->growth.shortest_ns / 1000000);
-    lanes->is_blind = has_long_round_trip(session) && path.shortest_us / 1000 < lanes->round_trip_ms / 4;
+    bool sees_path = path.is_known && path.shortest_us / 1000 >= lanes->round_trip_ms / 4;
+    lanes->is_blind = has_long_round_trip(session) && !sees_path;
     if (lowest->congested && lane_loss_sample(&lanes->loss, path, now)) lanes->lossy_ms = now;
 }
 

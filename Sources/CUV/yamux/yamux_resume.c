@@ -2,7 +2,6 @@
 // Decides whether a session that has lost its connection (a cut) waits for a new one, and continues it there. A cut
 // session counts as silent, so it opens no streams. It waits only while a stream depends on it. resume_session.c keeps
 // the unacknowledged bytes. Loop thread only.
-#include "cuv_tcp.h"
 #include "resume/resume_session.h"
 #include "yamux_lanes.h"
 
@@ -146,7 +145,7 @@ bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier) {
     // The measurements for window growth describe the old connection.
     yamux_growth_move(&session->growth);
     session->acknowledged = 0;
-    session->paced_ms = 0;
+    session->path = (cuv_path){0};
     if (session->lanes) session->lanes->loss = (lane_loss_detector){0};
 
     // If there is nothing to resend, only the answer to this ping ends the silence.
@@ -174,7 +173,7 @@ bool cuv_yamux_is_in_use(const cuv_yamux *session) { return session->was_used ||
 bool cuv_yamux_is_abandoned(cuv_yamux *session) {
     if (!session->silent || session->over || has_streams(session)) return false;
     const cuv_yamux *outermost = outermost_session(session);
-    if (!outermost->resumes) return cuv_tcp_unacknowledged(outermost->carrier) == 0;
+    if (!outermost->resumes) return cuv_stream_delivery(outermost->carrier).unacknowledged == 0;
     return cuv_stream_queued(session->carrier) + unacked_bytes_of_ended_streams(outermost) <= RESUME_QUIET;
 }
 

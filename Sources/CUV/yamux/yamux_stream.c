@@ -268,6 +268,8 @@ static void release(cuv_stream *base) {
     yamux_finish_when_empty(session);
 }
 
+static cuv_stream *session_carrier(const cuv_stream *base) { return ((const yamux_stream *)base)->session->carrier; }
+
 static const cuv_stream_ops yamux_ops = {
     .name = "yamux",
     .write = write_spans,
@@ -278,6 +280,7 @@ static const cuv_stream_ops yamux_ops = {
     .release = release,
     .progress = progress,
     .report_progress = report_progress,
+    .session_carrier = session_carrier,
 };
 
 yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner *owner, void *ctx) {

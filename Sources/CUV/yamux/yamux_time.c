@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: MIT
 // One timer for each session. It handles pings, deferred frames, half-closed streams and closed streams. The timer
 // fires at the earliest of these times or before, and is then armed again for the next one. Loop thread only.
-#include "cuv_tcp.h"
 #include "yamux_lanes.h"
 
 enum {
@@ -24,19 +23,16 @@ void yamux_need_timer(cuv_yamux *session, uint64_t at_ms) {
     cuv_timer_arm(session->timer, at_ms > now ? at_ms - now : 0);
 }
 
-// Returns the connection below all sessions.
-static const cuv_stream *lowest_carrier(const cuv_yamux *session) {
-    while (session->below && session->below->carrier) session = session->below;
-    return session->carrier;
-}
-
 // Reads how much the peer's system has acknowledged.
 static bool read_acknowledged(cuv_yamux *session) {
-    return cuv_tcp_acknowledged(lowest_carrier(session), &session->acknowledged);
+    cuv_delivery delivery = cuv_stream_delivery(session->carrier);
+    session->acknowledged = delivery.acknowledged;
+    return delivery.is_pending;
 }
 
 size_t cuv_yamux_stuck_bytes(const cuv_yamux *session) {
-    return session->carrier ? cuv_tcp_stuck_bytes(lowest_carrier(session)) : 0;
+    cuv_delivery delivery = cuv_stream_delivery(session->carrier);
+    return delivery.retries > 0 ? delivery.unacknowledged : 0;
 }
 
 static void send_ping(cuv_yamux *session) {

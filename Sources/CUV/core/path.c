@@ -1,12 +1,9 @@
 // SPDX-License-Identifier: MIT
-// Implements tcp_pace.h. Loop thread only.
-#include "tcp_pace.h"
-
-#include <uv.h>
-
-#include "tcp.h"
+// Implements path.h. Loop thread only.
+#include "path.h"
 
 enum {
+    PACE_MS = 50,          // time between two measurements
     NEARBY_US = 1000,      // a path with a shorter round trip is near
     NEARBY_QUEUE_MS = 1,   // for both the frame and the unsent bytes of a near path
     LOOPBACK_SEGMENT = 16 * 1024,
@@ -34,30 +31,25 @@ cuv_pacing_limits cuv_pacing_limits_for(cuv_path_stats path) {
     uint64_t unsent = path.rate * (is_near ? NEARBY_QUEUE_MS : UNSENT_MS) / 1000;
     return (cuv_pacing_limits){
         .frame = (uint32_t)(wire - HEADERS - RECORD_HEADERS * (wire / RECORD + 1)),
-        .unsent = (uint32_t)cuv_smaller(unsent > segment ? unsent : segment, CUV_TCP_UNSENT)};
+        .unsent = (uint32_t)cuv_smaller(unsent > segment ? unsent : segment, CUV_MAX_UNSENT)};
 }
 
-cuv_path_stats cuv_tcp_read_path_stats(cuv_stream *stream) {
-    stream = cuv_stream_bottom(stream);
-    if (stream->ops != &cuv_tcp_ops || (stream->flags & CUV_S_CLOSING)) return (cuv_path_stats){0};
-    return cuv_tcp_fd_read_path_stats(cuv_tcp_fd(cuv_tcp_of(stream)));
-}
+void cuv_path_pace(cuv_path *path, cuv_stream *connection) {
+    uint32_t now = (uint32_t)cuv_loop_now_ms(connection->loop);
+    if (now - path->paced_ms < PACE_MS) return;
+    path->paced_ms = now;
 
-uint32_t cuv_tcp_update_pacing(cuv_stream *stream) {
-    stream = cuv_stream_bottom(stream);
-    if (stream->ops != &cuv_tcp_ops || (stream->flags & CUV_S_CLOSING)) return 0;
-    cuv_tcp *tcp = cuv_tcp_of(stream);
-    cuv_path_stats path = cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp));
+    cuv_path_stats stats = cuv_stream_path(connection);
     // The kernel's queue of a paced connection is often empty for a moment.
-    if (path.is_saturated && tcp->saturation < MAX_SATURATION) tcp->saturation += 1;
-    if (!path.is_saturated && tcp->saturation > 0) tcp->saturation -= 1;
-    path.is_saturated = tcp->saturation >= (tcp->is_paced ? 1 : MAX_SATURATION / 2);
+    if (stats.is_saturated && path->saturation < MAX_SATURATION) path->saturation += 1;
+    if (!stats.is_saturated && path->saturation > 0) path->saturation -= 1;
+    stats.is_saturated = path->saturation >= (path->frame ? 1 : MAX_SATURATION / 2);
 
-    cuv_pacing_limits pace = cuv_pacing_limits_for(path);
-    if (pace.frame || tcp->is_paced) cuv_tcp_bound_unsent(stream, pace.frame ? (int)pace.unsent : CUV_TCP_UNSENT);
-    // A window update releases much data at once. Without pacing, Cubic would send it as one burst, overflow the queue
-    // of the slowest link, and stay slow for many seconds.
-    if (pace.frame && !tcp->is_paced && path.shortest_us >= NEARBY_US) cuv_tcp_fd_enable_pacing(cuv_tcp_fd(tcp));
-    tcp->is_paced = pace.frame > 0;
-    return pace.frame;
+    // A window update releases much data at once. Unless the kernel spreads it, Cubic would send it as one burst,
+    // overflow the queue of the slowest link, and stay slow for many seconds.
+    cuv_pacing_limits pace = cuv_pacing_limits_for(stats);
+    cuv_unsent_limit slow = {.bytes = pace.unsent, .is_exact = true, .spreads = stats.shortest_us >= NEARBY_US};
+    if (pace.frame) cuv_stream_limit_unsent(connection, slow);
+    else if (path->frame) cuv_stream_limit_unsent(connection, (cuv_unsent_limit){.bytes = CUV_MAX_UNSENT});
+    path->frame = pace.frame;
 }
