@@ -136,6 +136,7 @@ engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
 	scripts/require asan Tests/EngineC/run asan
 	@scripts/require --has asan || Tests/EngineC/run plain
+	Tests/EngineC/simulation/run
 
 integration: programs compiled processes
 
