@@ -139,7 +139,7 @@ static void check_windows(void) {
 
 static void play(uint8_t kind) {
     int error;
-    game.session->round_trip_ns = game.session->growth.shortest_ns = 20000000;
+    cuv_path_learn(game.session->path, 20000000);
     switch (kind % 8) {
         case 0: add_lane(); break;
         case 1:

@@ -297,13 +297,13 @@ static void notes_are_an_error_unless_lanes_were_negotiated(void) {
 
 // Returns whether samples 20 ms apart show loss without a queue. A digit is the queue in 10 ms; x is a loss.
 static bool is_lossy(const char *samples) {
-    lane_loss_detector loss = {0};
+    path_loss loss = {0};
     cuv_path_stats path = {.shortest_us = 50000};
     bool found = false;
     for (uint64_t now = 1000; *samples; samples++, now += 20) {
         if (*samples == 'x') path.retransmitted += 1;
         else path.round_trip_us = 50000 + 10000 * (uint32_t)(*samples - '0');
-        found |= lane_loss_sample(&loss, path, now);
+        found |= path_loss_sample(&loss, path, now);
     }
     return found;
 }

@@ -233,7 +233,7 @@ static void open_stream(side *pair) {
 
 static void step(void) {
     // Taps hide the path, as an ingress does. So lanes are used if the peer is far.
-    for (int i = 0; i < 2; i++) game.sessions[i]->round_trip_ns = game.sessions[i]->growth.shortest_ns = 20000000;
+    for (int i = 0; i < 2; i++) cuv_path_learn(game.sessions[i]->path, 20000000);
     for (int i = 0; i < STREAMS; i++) act(&game.sides[i][roll(2)]);
     for (int i = 0; i < game.wire_count; i++) step_wire(&game.wires[i]);
     if (game.resumes) step_tunnel();

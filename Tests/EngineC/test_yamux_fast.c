@@ -68,7 +68,7 @@ static uint32_t size_after_gaps(bool is_alone) {
     fixture *f = begin(false);
     feed(f, WINDOW, SYN, ID, 0);
     if (!is_alone) feed(f, WINDOW, SYN, OTHER, 0);
-    yamux_growth_learn(&f->session->growth, 50000000);
+    cuv_path_learn(f->session->path, 50000000);
 
     for (int i = 0; i < 40; i++) {
         advance_time(50);

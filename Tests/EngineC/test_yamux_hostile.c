@@ -110,7 +110,7 @@ static void what_nobody_has_read_counts_until_it_is_read(void) {
     uint64_t all = f->session->growth.left;
     feed(f, WINDOW, SYN, 2, 0);
     heard *h = f->h[0];
-    f->session->growth.round_trip_ns = 400000000;
+    f->session->path->recent_ns = 400000000;
     feed_zeroes(f, 2, FIRST);
     turn(f->loop);
     CHECK_EQUAL(f->session->growth.left, all - FIRST);   // as much again

@@ -141,7 +141,7 @@ static void an_idle_session_waits_for_the_round_trip_of_its_connection(void) {
     stage s;
     set_up(&s, 60000, 50);
     turn_for(s.loop, 0.02);
-    s.session->lag_ms = 300;
+    s.session->path->lag_ms = 300;
     uint64_t asked_ms = cuv_loop_now_ms(s.loop);
     cuv_yamux_check_peer(s.carried);
     turn_until(s.loop, has_timed_out, &s.upper, 10);

@@ -3,7 +3,7 @@
 // simulated connections and readers.
 #include "tunnel_support.h"
 
-#include "yamux/lane_rate.h"
+#include "core/path_rate.h"
 #include "yamux/yamux_types.h"
 
 enum { IDS = 4000 };
@@ -37,7 +37,15 @@ static void the_table_is_a_set_of_ids(void) {
 static const uint64_t ms = 1000000;
 
 // What a session knows after a round trip of `ns`.
-#define TRIP(ns) .round_trip_ns = (ns), .shortest_ns = (ns)
+static cuv_path path;
+
+static const cuv_path *path_of(uint64_t recent_ns, uint64_t shortest_ns) {
+    path = (cuv_path){.recent_ns = (uint32_t)recent_ns, .shortest_ns = (uint32_t)shortest_ns};
+    return &path;
+}
+
+#define TRIP(ns) .path = path_of((ns), (ns))
+#define NEW_PATH path_of(0, 1000 * ms)
 
 // A peer that always fills the window, with a round trip of `trip`, and a reader that takes `rate` bytes per
 // millisecond.
@@ -123,9 +131,9 @@ static void sessions_share_what_the_process_has(void) {
 static void full_queues_do_not_widen_the_window(void) {
     yamux_window w;
     yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .shortest_ns = 1000 * ms, .largest = 16 << 20};
-    yamux_growth_learn(&growth, ms);
-    for (int i = 0; i < 20; i++) yamux_growth_learn(&growth, 20 * ms);
+    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
+    cuv_path_learn(&path, ms);
+    for (int i = 0; i < 20; i++) cuv_path_learn(&path, 20 * ms);
     yamux_window_init(&w, 0);
     run(&w, &growth, 20, 1000000, 0);
     CHECK(w.size > 1 << 20 && w.size < 4 << 20);
@@ -136,7 +144,7 @@ static void windows_grow_by_the_shortest_round_trip(void) {
     yamux_window w;
     yamux_budget budget = {.left = plenty};
     yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(400 * ms), .largest = 16 << 20};
-    growth.shortest_ns = 50 * ms;
+    path.shortest_ns = 50 * ms;
     yamux_window_init(&w, 0);
     run(&w, &growth, 50, 2500, 0);
     CHECK(w.size <= 512 << 10);
@@ -146,14 +154,14 @@ static void windows_grow_by_the_shortest_round_trip(void) {
 static void who_answers_pings_late_has_no_larger_window_for_it(void) {
     yamux_window w;
     yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .shortest_ns = 1000 * ms, .largest = 16 << 20};
-    for (int i = 0; i < 100; i++) yamux_growth_learn(&growth, 5000 * ms);
-    CHECK_EQUAL(growth.round_trip_ns, 1000 * ms);
+    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
+    for (int i = 0; i < 100; i++) cuv_path_learn(&path, 5000 * ms);
+    CHECK_EQUAL(path.recent_ns, 1000 * ms);
     yamux_window_init(&w, 0);
     run(&w, &growth, 10, 4000, 0);
     CHECK(w.size <= 8 << 20);
-    yamux_growth_learn(&growth, 10 * ms);
-    CHECK(growth.round_trip_ns < 10 * ms);
+    cuv_path_learn(&path, 10 * ms);
+    CHECK(path.recent_ns < 10 * ms);
 }
 
 // A window that was announced is never taken back; the next updates are smaller than what was read.
@@ -231,7 +239,7 @@ static void a_reader_that_waits_for_lost_packets_gets_up_to_twice_the_window(voi
 static void without_a_round_trip_nothing_grows(void) {
     yamux_window w;
     yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .largest = 16 << 20};
+    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
     yamux_window_init(&w, 0);
     CHECK(yamux_window_receive(&w, CW_YAMUX_INITIAL_WINDOW));
     CHECK(!yamux_window_receive(&w, 1));
@@ -242,8 +250,8 @@ static void without_a_round_trip_nothing_grows(void) {
 }
 
 static void windows_do_not_grow_while_they_hold_more_than_a_lowered_limit(void) {
-    yamux_growth early = yamux_growth_new(16 << 20, 64 << 20);
-    yamux_growth late = yamux_growth_new(16 << 20, 64 << 20);
+    yamux_growth early = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
+    yamux_growth late = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
     CHECK_EQUAL(yamux_growth_take(&early, 8 << 20), 8 << 20);
     yamux_limit_growth(4 << 20);
     CHECK_EQUAL(yamux_growth_take(&late, 1024), 0);
@@ -261,8 +269,8 @@ static uint32_t borrow(yamux_window *window, yamux_growth *growth, uint64_t now_
 
 static void a_remembered_window_is_a_limited_loan(void) {
     static yamux_window windows[50];
-    yamux_growth growth = yamux_growth_new(16 << 20, 64 << 20);
-    yamux_growth_learn(&growth, 150000000);
+    yamux_growth growth = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
+    cuv_path_learn(&path, 150000000);
     yamux_growth_remember(&growth, &(yamux_window){.size = 8 << 20}, 2 << 20, 1000);
 
     uint64_t total = 0;
@@ -273,54 +281,54 @@ static void a_remembered_window_is_a_limited_loan(void) {
     CHECK_EQUAL(growth.taken + growth.lent, 0);
 
     CHECK_EQUAL(borrow(windows, &growth, 31000), 0);
-    yamux_growth_learn(&growth, 9000000);
+    cuv_path_learn(&path, 9000000);
     CHECK_EQUAL(borrow(windows, &growth, 2000), 0);
 }
 
 static void idle_loans_and_clients_leave_the_budget_to_tunnels(void) {
     yamux_budget budget = {.left = 16 << 20, .limit = 16 << 20};
-    yamux_growth tunnel = yamux_growth_new(16 << 20, 64 << 20);
+    yamux_growth tunnel = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
     tunnel.budget = &budget;
     yamux_growth client = tunnel;
     client.is_secondary = true;
 
     yamux_window idle;
-    yamux_growth_learn(&tunnel, 150000000);
+    cuv_path_learn(&path, 150000000);
     yamux_growth_remember(&tunnel, &(yamux_window){.size = 8 << 20}, 8 << 20, 1000);
     CHECK_EQUAL(borrow(&idle, &tunnel, 2000), 4 << 20);
     CHECK_EQUAL(yamux_growth_take(&client, 1 << 20), 0);
     CHECK_EQUAL(yamux_growth_take(&tunnel, 16 << 20), 4 << 20);
 }
 
-static uint64_t measure_rate(lane_rate *rate, size_t bytes, uint64_t queued_ms) {
-    lane_rate_record_sent(rate, bytes, true, 0);
-    lane_rate_record_ping(rate);
-    lane_rate_record_answer(rate, 0, queued_ms * 1000000);
+static uint64_t measure_rate(path_rate *rate, size_t bytes, uint64_t queued_ms) {
+    path_rate_record_sent(rate, bytes, true, 0);
+    path_rate_record_ping(rate, 0);
+    path_rate_record_answer(rate, 0, queued_ms * 1000000);
     return rate->per_second;
 }
 
 static void only_a_queue_lowers_the_rate_of_a_hidden_path(void) {
-    lane_rate rate = {0};
+    path_rate rate = {0};
     CHECK_EQUAL(measure_rate(&rate, 250000, 9), 25000000);
     CHECK_EQUAL(measure_rate(&rate, 2000, 0), 25000000);
     CHECK_EQUAL(measure_rate(&rate, 250000, 1004), 250000);
 }
 
 static void a_pause_between_two_calls_does_not_hide_a_fast_path(void) {
-    lane_rate rate = {0};
-    lane_rate_record_sent(&rate, 2000, true, 0);
-    lane_rate_record_sent(&rate, 250000, true, 400 * ms);
-    lane_rate_record_ping(&rate);
-    lane_rate_record_answer(&rate, 400 * ms, 9 * ms);
+    path_rate rate = {0};
+    path_rate_record_sent(&rate, 2000, true, 0);
+    path_rate_record_sent(&rate, 250000, true, 400 * ms);
+    path_rate_record_ping(&rate, 400 * ms);
+    path_rate_record_answer(&rate, 400 * ms, 9 * ms);
     CHECK_EQUAL(rate.per_second, 25000000);
 }
 
 static void the_burst_of_a_shaper_does_not_lift_the_ceiling(void) {
-    lane_rate rate = {0};
+    path_rate rate = {0};
     measure_rate(&rate, 200000, 104);
     CHECK_EQUAL(measure_rate(&rate, 25000, 0), 25000000);
-    CHECK_EQUAL(lane_rate_sustained(&rate, 29000 * ms), 2000000);
-    CHECK_EQUAL(lane_rate_sustained(&rate, 30000 * ms), 25000000);
+    CHECK_EQUAL(path_rate_sustained(&rate, 29000 * ms), 2000000);
+    CHECK_EQUAL(path_rate_sustained(&rate, 30000 * ms), 25000000);
 }
 
 int main(void) {

@@ -2,9 +2,68 @@
 // Implements path.h. Loop thread only.
 #include "path.h"
 
+enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20 };
+
+// Queues on the path can only lengthen a round trip. So a shorter sample replaces an estimate at once, and a longer
+// one enters a moving average.
+static void learn(uint32_t *estimate, uint64_t sample, uint32_t weight) {
+    sample = cuv_smaller(sample, CUV_NEW_PATH.shortest_ns);
+    *estimate = (uint32_t)(*estimate == 0 || sample < *estimate ? sample : *estimate + (sample - *estimate) / weight);
+}
+
+void cuv_path_learn(cuv_path *path, uint64_t nanoseconds) {
+    // One late answer is an outage that is over. Two in a row are a slow path.
+    path->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(path->last_ns, nanoseconds) / 1000000, MAX_LAG_MS);
+    path->last_ns = nanoseconds;
+    learn(&path->shortest_ns, nanoseconds, 256);
+    learn(&path->recent_ns, nanoseconds > CUV_PATH_JITTER_NS ? nanoseconds - CUV_PATH_JITTER_NS : 1, 8);
+}
+
+void cuv_path_move(cuv_path *path) {
+    path->shortest_ns = CUV_NEW_PATH.shortest_ns;
+    path->frame = path->paced_ms = path->saturation = 0;
+    if (path->survey) path->survey->loss = (path_loss){0};
+}
+
+void cuv_path_end(cuv_path *path, cuv_loop *loop) {
+    if (path->survey) cuv_object_give(loop, path->survey, sizeof *path->survey);
+    path->survey = NULL;
+}
+
+bool cuv_path_start_survey(cuv_path *path, cuv_loop *loop) {
+    if (path->survey && cuv_loop_now_ms(loop) - path->survey->observed_ms < CUV_PATH_MEMORY_MS) return true;
+    if (!path->survey) path->survey = cuv_object_take(loop, sizeof *path->survey);
+    if (path->survey) *path->survey = (cuv_path_survey){.round_trip_ms = UINT32_MAX};
+    return path->survey != NULL;
+}
+
+bool cuv_path_observe(cuv_path *path, const cuv_stream *connection, bool has_backlog) {
+    cuv_path_survey *survey = path->survey;
+    uint64_t now = cuv_loop_now_ms(connection->loop);
+    CUV_ASSERT(survey != NULL);
+    if (now - (has_backlog ? survey->loss.sampled_ms : survey->observed_ms) < OBSERVE_MS) return false;
+
+    cuv_path_stats stats = cuv_stream_path(connection);
+    survey->observed_ms = now;
+    survey->round_trip_ms = (uint32_t)cuv_smaller(survey->round_trip_ms, path->shortest_ns / 1000000);
+    bool is_visible = stats.is_known && stats.shortest_us / 1000 >= survey->round_trip_ms / 4;
+    survey->is_hidden = cuv_path_is_far(path) && !is_visible;
+    if (!has_backlog || !path_loss_sample(&survey->loss, stats, now)) return false;
+
+    survey->losses = cuv_path_is_lossy(path, now) ? survey->losses + 1 : 1;
+    survey->lossy_ms = now;
+    return true;
+}
+
+bool cuv_path_is_lossy(const cuv_path *path, uint64_t now_ms) {
+    return path->survey->lossy_ms && now_ms - path->survey->lossy_ms < CUV_PATH_MEMORY_MS;
+}
+
+// Pacing.
+
 enum {
     PACE_MS = 50,          // time between two measurements
-    NEARBY_US = 1000,      // a path with a shorter round trip is near
+    NEARBY_US = CUV_PATH_NEAR_NS / 1000,
     NEARBY_QUEUE_MS = 1,   // for both the frame and the unsent bytes of a near path
     LOOPBACK_SEGMENT = 16 * 1024,
     MAX_SATURATION = 4,    // measurements in a row; pacing of a near path begins at half of this

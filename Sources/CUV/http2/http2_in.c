@@ -274,7 +274,7 @@ int http2_on_frame(nghttp2_session *ng, const nghttp2_frame *frame, void *ctx) {
     bool is_answer = frame->hd.type == NGHTTP2_PING && frame->hd.flags & NGHTTP2_FLAG_ACK;
     if (is_answer && session->leaving) http2_refuse_streams(session);
     if (frame->hd.type == NGHTTP2_SETTINGS && frame->hd.flags & NGHTTP2_FLAG_ACK)
-        yamux_growth_learn(&session->growth, cuv_now_ns() - session->settings_ns);
+        cuv_path_learn(&session->path, cuv_now_ns() - session->settings_ns);
     http2_stream *stream = nghttp2_session_get_stream_user_data(ng, frame->hd.stream_id);
     if (!stream) return 0;
     bool ends = frame->hd.flags & NGHTTP2_FLAG_END_STREAM;

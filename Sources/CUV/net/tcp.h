@@ -99,6 +99,10 @@ static inline cuv_delivery cuv_tcp_delivery(const cuv_stream *stream) {
     return cuv_tcp_fd_read_delivery(cuv_tcp_fd(tcp), stream->bytes_written - cuv_tcp_unwritten(tcp));
 }
 
+static inline cuv_path_stats cuv_tcp_path(const cuv_stream *stream) {
+    return cuv_tcp_fd_read_path_stats(cuv_tcp_fd(cuv_tcp_of(stream)));
+}
+
 /// Creates a stream from a connected or new socket. Returns NULL with *error set on failure. Takes ownership of the
 /// file descriptor only on success.
 cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, int *error);
@@ -106,6 +110,7 @@ cuv_tcp *cuv_tcp_new(cuv_loop *loop, int fd, const cuv_owner *owner, void *ctx, 
 void cuv_tcp_set_options(int fd);
 /// Restores the system's retransmission timeouts, for a socket that is closed before its peer has everything.
 void cuv_tcp_prepare_orphan(int fd);
+void cuv_tcp_limit_unsent(cuv_stream *stream, cuv_unsent_limit limit);
 /// Sends the corked bytes now. Does not call on_drain inside this call.
 void cuv_tcp_uncork(cuv_tcp *tcp);
 /// Fails the stream, resets the connection and closes the libuv handle.

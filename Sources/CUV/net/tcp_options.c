@@ -56,6 +56,14 @@ void cuv_tcp_bound_receiving(cuv_stream *stream) {
     if (tcp) cuv_tcp_memory_bound_receiving(tcp);
 }
 
+void cuv_tcp_limit_unsent(cuv_stream *stream, cuv_unsent_limit limit) {
+    cuv_tcp *tcp = cuv_tcp_of(stream);
+    cuv_tcp_memory_bound_unsent(tcp, (int)limit.bytes);
+    if (limit.spreads && !tcp->spreads) cuv_tcp_fd_enable_pacing(cuv_tcp_fd(tcp));
+    tcp->spreads |= limit.spreads;
+    tcp->is_paced = limit.is_exact;
+}
+
 void cuv_tcp_prepare_orphan(int fd) { cuv_tcp_fd_limit_retransmit_delay(fd, ORPHAN_RETRANSMIT_MS); }
 
 void cuv_tcp_set_options(int fd) {

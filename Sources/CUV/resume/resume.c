@@ -36,6 +36,7 @@ typedef struct resumable {
     uint64_t room;             // maximum number of bytes that were sent and not acknowledged
     yamux_window window;
     yamux_growth growth;
+    cuv_path path;             // from end to end
     uint64_t acks;             // the peer's ACK frames so far, including those that only report progress
     uint64_t measured_ns;      // when the last ping was sent
     cuv_timer *timer;          // exists only while an ACK or the peer's end is due
@@ -346,10 +347,10 @@ static void answer_ping(resumable *r, uint64_t number) {
     if (r->end.told != r->end.received) send_ack(r);
 }
 
-// Adds YAMUX_NEARBY_NS to the round trip, so that the window grows even if both ends are on one machine: the bytes
-// still pass through several processes.
+// The jitter counts here, so that the window grows even if both ends are on one machine: the bytes still pass through
+// several processes.
 static void handle_pong(resumable *r, uint64_t sent_ns) {
-    yamux_growth_learn(&r->growth, cuv_now_ns() - sent_ns + YAMUX_NEARBY_NS);
+    cuv_path_learn(&r->path, cuv_now_ns() - sent_ns + CUV_PATH_JITTER_NS);
 }
 
 static void handle_frame(resumable *r, const cw_resume_event *event) {
@@ -476,7 +477,7 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     r->on_large = NULL;
     cw_resume_restart(&r->end);
     resume_drop_partial_frame(&r->compression, r->base.loop);
-    yamux_growth_move(&r->growth);
+    cuv_path_move(&r->path);
     r->measured_ns = 0;   // the old carrier may have lost the ping, and the window cannot grow without a round trip
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
@@ -704,7 +705,8 @@ cuv_stream *cuv_resume_new(
     cw_resume_init(&r->end);
     r->room = CW_RESUME_WINDOW;
     yamux_window_init(&r->window, cuv_now_ns());
-    r->growth = yamux_growth_new(LARGEST_WINDOW, 4ULL * LARGEST_WINDOW);
+    r->path = CUV_NEW_PATH;
+    r->growth = yamux_growth_new(&r->path, LARGEST_WINDOW, 4ULL * LARGEST_WINDOW);
     cuv_loop_tally(loop)->resumables += 1;
     open_count += 1;
     if (!cuv_memory_has_budget_for(&r->base, open_count, CW_RESUME_WINDOW)) {

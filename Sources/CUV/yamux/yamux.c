@@ -43,6 +43,7 @@ static void carrier_closed(void *ctx, cuv_stream *carrier, int status) {
     yamux_lose(session, status);
     if (session->below) session->below->carried -= 1;
     session->below = NULL;
+    session->growth.path = session->path = &session->own_path;
     session->carrier = NULL;
     yamux_finish_when_empty(session);
 }
@@ -60,6 +61,7 @@ cuv_yamux *yamux_carried(const cuv_stream *stream) {
 static void finish(cuv_hook *hook) {
     cuv_yamux *session = CUV_CONTAINER(hook, cuv_yamux, finish);
     if (session->lanes) lanes_free(session->lanes);
+    cuv_path_end(&session->own_path, session->loop);
     session->events->on_closed(session->ctx, session, session->status);
     cuv_loop_tally(session->loop)->sessions -= 1;
     cuv_object_give(session->loop, session, sizeof *session);
@@ -77,8 +79,10 @@ static void configure(cuv_yamux *session, const cuv_yamux_config *config) {
     session->next_id = config->client ? 1 : 2;
     session->max_streams = (uint32_t)or_default(config->max_streams, DEFAULT_STREAMS);
     session->max_unacknowledged = (uint32_t)or_default(config->max_unacknowledged, DEFAULT_UNACKNOWLEDGED);
+    session->own_path = CUV_NEW_PATH;
+    session->path = &session->own_path;
     session->growth = yamux_growth_new(
-        (uint32_t)or_default(config->max_window, DEFAULT_WINDOW),
+        session->path, (uint32_t)or_default(config->max_window, DEFAULT_WINDOW),
         or_default(config->session_window, DEFAULT_SESSION_WINDOW));
     session->growth.lends_no_windows = config->lends_no_windows;
     session->ping_interval_ms = duration(config->ping_interval_ms, config->client ? CLIENT_PING_MS : SERVER_PING_MS);
@@ -104,7 +108,10 @@ static void prepare(cuv_yamux *session) {
 static void take_over(cuv_yamux *session, cuv_stream *carrier) {
     session->carrier = carrier;
     session->below = cuv_yamux_session(carrier);
-    if (session->below) session->below->carried += 1;
+    if (session->below) {
+        session->below->carried += 1;
+        session->growth.path = session->path = session->below->path;
+    }
     cuv_memory_mark_shared_carrier(carrier);
     session->account = cuv_stream_account(carrier);
     yamux_growth_set_account(&session->growth, session->account);
@@ -226,6 +233,6 @@ void cuv_yamux_abort(cuv_yamux *session) {
 }
 
 uint32_t cuv_yamux_stream_count(const cuv_yamux *session) { return session->alive; }
-uint64_t cuv_yamux_round_trip(const cuv_yamux *session) { return session->round_trip_ns; }
+uint64_t cuv_yamux_round_trip(const cuv_yamux *session) { return session->path->last_ns; }
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session) { return session->carrier; }
 void cuv_yamux_limit_windows(uint64_t bytes) { yamux_limit_growth(bytes); }

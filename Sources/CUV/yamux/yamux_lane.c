@@ -18,7 +18,7 @@ static bool awaits_ack_or_fin(const yamux_lane *lane) { return lane->sent != lan
 bool lane_is_open(const yamux_lane *lane) { return lane->carrier && lane->id && !lane->fin_sent; }
 
 bool lane_is_stalled(const yamux_lane *lane) {
-    uint64_t limit = STALL_MS + 4 * lane->session->round_trip_ns / 1000000;
+    uint64_t limit = STALL_MS + 4 * lane->session->path->last_ns / 1000000;
     return session_now_ms(lane->session) - lane->heard_ms > limit;
 }
 
@@ -220,7 +220,7 @@ static size_t on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size
 // Closing a lane loses no data, so the timeout is short. It also limits how long a peer can keep a retired lane open.
 static bool has_timed_out(const yamux_lane *lane, uint64_t now) {
     uint64_t since = lane->fin_sent ? cuv_smaller(lane->retired_ms, lane->heard_ms) : lane->heard_ms;
-    return now - since > TIMEOUT_MS + 8 * lane->session->round_trip_ns / 1000000;
+    return now - since > TIMEOUT_MS + 8 * lane->session->path->last_ns / 1000000;
 }
 
 bool lane_tick(yamux_lane *lane) {

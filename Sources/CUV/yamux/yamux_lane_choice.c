@@ -10,7 +10,6 @@
 #include "yamux_lanes.h"
 
 enum {
-    OBSERVE_MS = 20,
     SLOW_MS = 100,        // a stream that takes longer in the tunnel needs a lane, even if it is not long
     HOLD_MS = 700,        // maximum wait for a lane, plus eight round trips
     TUNNEL_START = 2048,  // bytes of a stream that a blind sender may always send in the tunnel
@@ -22,31 +21,12 @@ enum {
 // Where a stream sends next: in the tunnel, in the tunnel up to route->allowance bytes, nowhere yet, or on its lane.
 typedef enum connection_choice { TUNNEL, TUNNEL_BY_ALLOWANCE, HOLD, LANE } connection_choice;
 
-// Measuring the path.
-
-static bool has_long_round_trip(const cuv_yamux *session) {
-    return session->round_trip_ns && session->growth.shortest_ns >= LANE_FAR_MS * 1000000ull;
-}
-
-static void sample_tunnel_path(yamux_lanes *lanes, uint64_t now) {
-    const cuv_yamux *session = lanes->session;
-    const cuv_yamux *lowest = session;
-    while (lowest->below && lowest->below->carrier) lowest = lowest->below;
-    if (lowest->is_cut) return;
-    if (now - (lowest->congested ? lanes->loss.sampled_ms : lanes->observed_ms) < OBSERVE_MS) return;
-
-    lanes->observed_ms = now;
+static bool would_lanes_help(yamux_lanes *lanes, uint64_t now) {
+    const cuv_yamux *connection = outermost_session(lanes->session);
+    if (connection->over) return false;
+    if (!connection->is_cut) cuv_path_observe(connection->path, connection->carrier, connection->congested);
     lanes->used_ms = now;
-    cuv_path_stats path = cuv_stream_path(session->carrier);
-    lanes->round_trip_ms = (uint32_t)cuv_smaller(lanes->round_trip_ms, session->growth.shortest_ns / 1000000);
-    bool sees_path = path.is_known && path.shortest_us / 1000 >= lanes->round_trip_ms / 4;
-    lanes->is_blind = has_long_round_trip(session) && !sees_path;
-    if (lowest->congested && lane_loss_sample(&lanes->loss, path, now)) lanes->lossy_ms = now;
-}
-
-static bool would_lanes_help(const yamux_lanes *lanes, uint64_t now) {
-    return (lanes->is_blind || (lanes->lossy_ms && now - lanes->lossy_ms < LANE_IDLE_MS)) &&
-           lanes_have_resend_memory(lanes);
+    return (lanes->survey->is_hidden || cuv_path_is_lossy(connection->path, now)) && lanes_have_resend_memory(lanes);
 }
 
 // Tracking the activity of streams.
@@ -66,8 +46,9 @@ static bool is_small_message(const yamux_lanes *lanes, const yamux_stream *strea
     if (lanes->busy_count == 0) return false;
 
     const stream_lane_state *oldest = CUV_CONTAINER(lanes->busy.next, stream_lane_state, busy);
-    bool is_sending = oldest->stream->queue.count > 0 || now - oldest->active_ms < lanes->round_trip_ms / 2;
-    return is_sending && now - oldest->began_ms > lanes->round_trip_ms;
+    uint32_t round_trip_ms = lanes->survey->round_trip_ms;
+    bool is_sending = oldest->stream->queue.count > 0 || now - oldest->active_ms < round_trip_ms / 2;
+    return is_sending && now - oldest->began_ms > round_trip_ms;
 }
 
 static bool expects_small_streams(const yamux_lanes *lanes, const yamux_stream *stream, uint64_t now) {
@@ -77,13 +58,13 @@ static bool expects_small_streams(const yamux_lanes *lanes, const yamux_stream *
 
 void lane_record_sent(stream_lane_state *route, size_t count) {
     route->sent += (uint32_t)count;
-    if (!route->busy.next) return;
+    if (!route->busy.next || route->stream->session->over) return;
     yamux_lanes *lanes = route->stream->session->lanes;
     uint64_t now = session_now_ms(lanes->session);
     route->moved = (uint32_t)cuv_smaller(route->moved + count, INT32_MAX);
     if (route->stream->burst >= YAMUX_FRESH) route->active_ms = now;
-    if (route->lane && lanes->lossy_ms) lanes->lossy_ms = now;
-    if (lanes->is_blind) lane_rate_record_sent(&lanes->rate, count, !route->lane, cuv_now_ns());
+    if (route->lane && lanes->survey->lossy_ms) lanes->survey->lossy_ms = now;
+    if (lanes->survey->is_hidden) path_rate_record_sent(&lanes->survey->rate, count, !route->lane, cuv_now_ns());
 }
 
 void lane_unassign_stream(stream_lane_state *route) {
@@ -106,12 +87,12 @@ void lane_mark_stream_idle(stream_lane_state *route) {
 
 static void mark_busy(yamux_lanes *lanes, stream_lane_state *route, uint64_t now) {
     if (!route->busy.next) {
-        if (now - route->active_ms > LANE_PAUSE_MS + 2ull * lanes->round_trip_ms) {
+        if (now - route->active_ms > LANE_PAUSE_MS + 2ull * lanes->survey->round_trip_ms) {
             route->moved = 0;
             route->began_ms = now;
         }
         // The time between transfers says nothing about the path.
-        if (lanes->busy_count == 0) lanes->rate.current = (lane_sample){0};
+        if (lanes->busy_count == 0) lanes->survey->rate.current = (path_sample){0};
         cuv_list_add(&lanes->busy, &route->busy);
         lanes->busy_count += 1;
         lanes_start_ticking(lanes);
@@ -152,8 +133,9 @@ static connection_choice stay_or_rebalance(const yamux_lanes *lanes, stream_lane
 // Returns how many bytes of a burst one stream of a blind sender may put into the tunnel. Without small streams, the
 // path may be so fast that the receiver's windows are limit enough.
 static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small) {
-    uint64_t queue_ms = expects_small ? lanes->round_trip_ms / QUEUE_SHARE : QUEUE_MS;
-    uint64_t rate = expects_small ? lane_rate_sustained(&lanes->rate, cuv_now_ns()) : lanes->rate.per_second;
+    const cuv_path_survey *survey = lanes->survey;
+    uint64_t queue_ms = expects_small ? survey->round_trip_ms / QUEUE_SHARE : QUEUE_MS;
+    uint64_t rate = expects_small ? path_rate_sustained(&survey->rate, cuv_now_ns()) : survey->rate.per_second;
     uint64_t share = rate * queue_ms / 1000 / lanes->busy_count;
     if (!expects_small && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
     return share > TUNNEL_START ? (uint32_t)cuv_smaller(share, INT32_MAX) : TUNNEL_START;
@@ -161,8 +143,8 @@ static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small) {
 
 // The estimate may be too low if a new stream leaves the tunnel or waits.
 static void ask_for_rate(yamux_lanes *lanes, const stream_lane_state *route) {
-    bool is_new = route->began_ms + lanes->round_trip_ms > session_now_ms(lanes->session);
-    if (!is_new || lanes->rate.current.in_tunnel == 0) return;
+    bool is_new = route->began_ms + lanes->survey->round_trip_ms > session_now_ms(lanes->session);
+    if (!is_new || lanes->survey->rate.current.in_tunnel == 0) return;
     lanes->needs_rate = true;
     if (!lanes->session->pinging) cuv_loop_soon(lanes->session->loop, &lanes->review);
 }
@@ -176,13 +158,13 @@ static connection_choice allow_in_tunnel_up_to(yamux_lanes *lanes, stream_lane_s
     return HOLD;
 }
 
-static uint64_t max_hold_ms(const yamux_lanes *lanes) { return HOLD_MS + 8ull * lanes->round_trip_ms; }
+static uint64_t max_hold_ms(const yamux_lanes *lanes) { return HOLD_MS + 8ull * lanes->survey->round_trip_ms; }
 
 // Chooses for a stream that has no lane, while other streams are sending too. `share`: see tunnel_share.
 static connection_choice choose_under_contention(
     yamux_lanes *lanes, stream_lane_state *route, size_t pending, uint32_t share, uint64_t now) {
     // A blind sender sees no loss, so transfers that last get connections of their own.
-    bool fits = lanes->is_blind && route->moved + pending <= share;
+    bool fits = lanes->survey->is_hidden && route->moved + pending <= share;
     if (fits && now - route->began_ms < max_hold_ms(lanes)) {
         route->waits_ms = 0;
         return TUNNEL;
@@ -208,7 +190,7 @@ static connection_choice choose_under_contention(
     if (!has_time && !best) lanes->is_unavailable = true;   // the next streams do not wait again
     bool waits = has_time && (lanes_can_open_more(lanes) || (best && !may_move));
     if (!waits) return best && may_move ? assign_to_lane(route, best) : TUNNEL;
-    return lanes->is_blind && !fits ? allow_in_tunnel_up_to(lanes, route, share) : TUNNEL;
+    return lanes->survey->is_hidden && !fits ? allow_in_tunnel_up_to(lanes, route, share) : TUNNEL;
 }
 
 // `pending`: bytes that the stream has to send. The stream must not be in a list of streams that can send.
@@ -225,7 +207,6 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
     if (route) lane_unassign_stream(route);
     if (is_short) return TUNNEL;
 
-    sample_tunnel_path(lanes, now);
     if (!would_lanes_help(lanes, now)) return TUNNEL;
     route = stream_get_or_create_lane_state(stream);
     if (!route) return TUNNEL;
@@ -238,15 +219,15 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
 
     // Transfers often begin together, so a stream that is alone now may not be in a moment. For its first round trip,
     // it sends only its share.
-    bool is_new = now - route->began_ms < lanes->round_trip_ms;
-    if (!lanes->is_blind || !is_new || route->moved + pending <= share || !lanes_can_open_more(lanes)) return TUNNEL;
+    bool is_new = lanes->survey->is_hidden && now - route->began_ms < lanes->survey->round_trip_ms;
+    if (!is_new || route->moved + pending <= share || !lanes_can_open_more(lanes)) return TUNNEL;
     return allow_in_tunnel_up_to(lanes, route, share > LANE_LONG ? share : LANE_LONG);
 }
 
 bool lane_must_queue_write(yamux_stream *stream, size_t count) {
     cuv_yamux *session = stream->session;
     if (!session->lanes) {
-        if (stream->burst + count <= YAMUX_FRESH || !has_long_round_trip(session)) return false;
+        if (stream->burst + count <= YAMUX_FRESH || !cuv_path_is_far(session->path)) return false;
         if (!lanes_get_or_create(session)) return false;
     }
     if (is_small_message(session->lanes, stream, count, session_now_ms(session)))

@@ -111,7 +111,8 @@ static void rebalance_lanes(cuv_hook *hook) {
     request_lanes(lanes, now);
 
     cuv_yamux *session = lanes->session;
-    bool can_measure = lanes->rate.current.in_tunnel > 0 && !session->pinging && !session->over && !session->silent;
+    bool can_measure =
+        !session->over && !session->pinging && !session->silent && lanes->survey->rate.current.in_tunnel > 0;
     if (lanes->needs_rate && can_measure) yamux_ping_without_timeout(session);
     lanes->needs_rate = false;
 }
@@ -159,6 +160,7 @@ static void on_tick(void *ctx) {
 
 yamux_lanes *lanes_get_or_create(cuv_yamux *session) {
     if (session->lanes) return session->lanes;
+    if (!cuv_path_start_survey(session->path, session->loop)) return NULL;
 
     yamux_lanes *lanes = cuv_object_take(session->loop, sizeof *lanes);
     if (!lanes) return NULL;
@@ -169,9 +171,9 @@ yamux_lanes *lanes_get_or_create(cuv_yamux *session) {
     }
 
     lanes->session = session;
+    lanes->survey = session->path->survey;
     lanes->flush.run = send_on_all_lanes;
     lanes->review.run = rebalance_lanes;
-    lanes->round_trip_ms = UINT32_MAX;
     lanes->used_ms = session_now_ms(session);
     cuv_list_init(&lanes->all);
     cuv_list_init(&lanes->busy);

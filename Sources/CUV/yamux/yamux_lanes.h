@@ -8,12 +8,9 @@
 
 #include "cuv_lanes.h"
 #include "cw_lane_frame.h"
-#include "lane_loss.h"
-#include "lane_rate.h"
 #include "yamux_parts.h"
 
 enum {
-    LANE_FAR_MS = 10,        // a shorter round trip needs no lanes
     LANE_LONG = 32 * 1024,   // a stream is long after this many bytes without a pause
     LANE_PAUSE_MS = 1000,    // the length of such a pause
     LANE_TICK_MS = 20,
@@ -97,6 +94,7 @@ typedef struct stream_lane_state {
 /// This object exists only while a session has lanes, or long streams on a path with a long round trip.
 typedef struct yamux_lanes {
     cuv_yamux *session;
+    cuv_path_survey *survey;  // that of the session's path; valid until the session is over
     cuv_timer *timer;
     cuv_hook flush;           // sends on the lanes
     cuv_hook review;          // asks for lanes
@@ -109,16 +107,10 @@ typedef struct yamux_lanes {
     uint32_t open_count;      // lanes with a carrier
     uint32_t count;           // all lanes in `all`, including closed ones
     bool is_ticking;          // the timer fires within LANE_TICK_MS
-    bool is_blind;            // our connection ends at a proxy or an ingress, which hides the path
     bool is_unavailable;      // no more lanes are expected
     bool needs_rate;          // a stream has not fitted into the tunnel, so the path is measured now
-    lane_loss_detector loss;
-    lane_rate rate;           // of the tunnel, while it is blind
-    uint32_t round_trip_ms;   // the shortest round trip so far
     uint32_t wanted;          // the number of lanes that the node has requested with WANT
     uint64_t wanted_ms;
-    uint64_t observed_ms;     // when the path was last sampled
-    uint64_t lossy_ms;        // when loss was last seen, or a lane was used because of it; 0: never
     uint64_t used_ms;         // when a long stream or a lane last needed this object
     uint32_t last_stream;     // the id of the small stream that was active last
     uint64_t last_ms;         // when that was

@@ -7,6 +7,11 @@
 
 #include "yamux_types.h"
 
+static inline cuv_yamux *outermost_session(cuv_yamux *session) {
+    while (session->below) session = session->below;
+    return session;
+}
+
 // yamux_out.c: builds frames, collects them in batches and writes the batches to the carrier.
 /// Appends a frame without payload to the batch. It is sent at the end of this loop iteration.
 void yamux_put(cuv_yamux *session, uint8_t type, uint16_t flags, uint32_t id, uint32_t length);

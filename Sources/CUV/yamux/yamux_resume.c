@@ -11,11 +11,6 @@ enum {
     RECHECK_MS = 50,     // a server that waits beyond CUV_YAMUX_CUT_MS checks its lanes this often
 };
 
-static cuv_yamux *outermost_session(cuv_yamux *session) {
-    while (session->below) session = session->below;
-    return session;
-}
-
 // Returns whether the session has streams in use. A stream that carries a nested session counts only if the nested
 // session has streams, or is still sending their last bytes while it closes.
 static bool has_streams(const cuv_yamux *session) {
@@ -142,11 +137,8 @@ bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier) {
     session->is_cut = false;
     session->status = 0;
 
-    // The measurements for window growth describe the old connection.
-    yamux_growth_move(&session->growth);
+    cuv_path_move(session->path);
     session->acknowledged = 0;
-    session->path = (cuv_path){0};
-    if (session->lanes) session->lanes->loss = (lane_loss_detector){0};
 
     // If there is nothing to resend, only the answer to this ping ends the silence.
     yamux_ping_without_timeout(session);

@@ -9,7 +9,6 @@ enum {
     LAST_LOOK_MS = 50,         // extra time before the session is lost, to read what has already arrived
     TIDY_MS = 30000,           // time between two tidy-ups
     QUIET_MS = 500,            // extra time for the answer to a ping before the peer counts as quiet
-    MAX_LAG_MS = 8000,         // extra time for the answer of a peer that has been answering late
     PROGRESS_MS = 1000,        // a receiver writes at least this often, ...
     PROGRESS_BYTES = 4096,     // ... once it has received this much
 };
@@ -39,15 +38,12 @@ static void send_ping(cuv_yamux *session) {
     session->pinging = true;
     session->ping_id += 1;
     session->ping_sent_ns = cuv_now_ns();
-    if (session->lanes) lane_rate_record_ping(&session->lanes->rate);
+    if (session->path->survey) path_rate_record_ping(&session->path->survey->rate, session->ping_sent_ns);
     yamux_put(session, CW_YAMUX_PING, CW_YAMUX_SYN, 0, session->ping_id);
 }
 
-// An idle session on a stream of another session has too few measurements of its own to know a slow path.
 static uint64_t ping_timeout(const cuv_yamux *session) {
-    const cuv_yamux *below = session->below;
-    uint16_t lag_ms = below && below->lag_ms > session->lag_ms ? below->lag_ms : session->lag_ms;
-    return (uint64_t)session->ping_timeout_ms + lag_ms;
+    return (uint64_t)session->ping_timeout_ms + session->path->lag_ms;
 }
 
 // Sends a ping whose timeout makes the peer silent.
@@ -90,14 +86,11 @@ static void measured(cuv_yamux *session) {
     session->pinging = false;
     session->owes_fin = false;
     if (session->asked_ms) session->was_used = session->is_new = false;
-    uint64_t last_ns = session->round_trip_ns;
-    session->round_trip_ns = cuv_now_ns() - session->ping_sent_ns;
-    // One late answer is an outage that is over. Two in a row are a slow path.
-    session->lag_ms = (uint16_t)cuv_smaller(cuv_smaller(last_ns, session->round_trip_ns) / 1000000, MAX_LAG_MS);
-    yamux_growth_learn(&session->growth, session->round_trip_ns);
 
-    uint64_t queued_ns = session->round_trip_ns - cuv_smaller(session->growth.shortest_ns, session->round_trip_ns);
-    if (session->lanes) lane_rate_record_answer(&session->lanes->rate, session->ping_sent_ns, queued_ns);
+    cuv_path *path = session->path;
+    cuv_path_learn(path, cuv_now_ns() - session->ping_sent_ns);
+    uint64_t queued_ns = path->last_ns - cuv_smaller(path->shortest_ns, path->last_ns);
+    if (path->survey) path_rate_record_answer(&path->survey->rate, session->ping_sent_ns, queued_ns);
 }
 
 // An answer can be late: other bytes kept the session alive meanwhile, and another ping was sent after the next idle

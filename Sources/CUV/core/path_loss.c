@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: MIT
-// Implements lane_loss.h.
-#include "lane_loss.h"
+// Implements path_loss.h.
+#include "path_loss.h"
 
 enum {
     RECOVERY_ROUND_TRIPS = 3,   // retransmissions within this many round trips of queueing delay count as congestion
     STALE_MS = 1000,            // an older sample does not show the queue at the time of a loss
 };
 
-bool lane_loss_sample(lane_loss_detector *loss, cuv_path_stats path, uint64_t now_ms) {
+bool path_loss_sample(path_loss *loss, cuv_path_stats path, uint64_t now_ms) {
     uint64_t recovery_ms = (uint64_t)RECOVERY_ROUND_TRIPS * path.round_trip_us / 1000;
     bool is_recent = loss->sampled_ms && now_ms - loss->sampled_ms < STALE_MS;
     bool has_lost = is_recent && path.retransmitted != loss->retransmitted;

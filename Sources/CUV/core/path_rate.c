@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// Implements lane_rate.h.
-#include "lane_rate.h"
+// Implements path_rate.h.
+#include "path_rate.h"
 
 enum {
     RESOLUTION_NS = 1000000,   // added to each time, so that jitter cannot make a path look very fast
@@ -13,7 +13,7 @@ enum {
 
 static uint64_t per_second(uint64_t bytes, uint64_t nanoseconds) { return bytes * 1000000 / (nanoseconds / 1000); }
 
-void lane_rate_record_sent(lane_rate *rate, size_t count, bool is_in_tunnel, uint64_t now_ns) {
+void path_rate_record_sent(path_rate *rate, size_t count, bool is_in_tunnel, uint64_t now_ns) {
     if (now_ns - rate->sent_ns > IDLE_NS) rate->current.burst = 0;
     rate->sent_ns = now_ns;
     rate->current.burst += count;
@@ -27,14 +27,16 @@ void lane_rate_record_sent(lane_rate *rate, size_t count, bool is_in_tunnel, uin
     rate->current.last_ns = now_ns;
 }
 
-void lane_rate_record_ping(lane_rate *rate) {
+void path_rate_record_ping(path_rate *rate, uint64_t ping_ns) {
+    rate->ping_ns = ping_ns;
     rate->pinged = rate->current;
-    rate->current = (lane_sample){0};
+    rate->current = (path_sample){0};
 }
 
-void lane_rate_record_answer(lane_rate *rate, uint64_t ping_ns, uint64_t queued_ns) {
-    lane_sample sample = rate->pinged;
-    rate->pinged = (lane_sample){0};
+void path_rate_record_answer(path_rate *rate, uint64_t ping_ns, uint64_t queued_ns) {
+    if (ping_ns != rate->ping_ns) return;
+    path_sample sample = rate->pinged;
+    rate->pinged = (path_sample){0};
     if (sample.in_tunnel == 0) return;
 
     uint64_t lower = per_second(sample.in_tunnel, ping_ns - sample.began_ns + queued_ns + RESOLUTION_NS);
@@ -50,6 +52,6 @@ void lane_rate_record_answer(lane_rate *rate, uint64_t ping_ns, uint64_t queued_
     rate->ceiling_end_ns = ping_ns + CEILING_S * 1000000000ull;
 }
 
-uint64_t lane_rate_sustained(const lane_rate *rate, uint64_t now_ns) {
+uint64_t path_rate_sustained(const path_rate *rate, uint64_t now_ns) {
     return now_ns < rate->ceiling_end_ns && rate->ceiling < rate->per_second ? rate->ceiling : rate->per_second;
 }
