@@ -135,7 +135,8 @@ let package = Package(
         .testTarget(
             name: "PikoClusterTests",
             dependencies: [
-                "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoCluster", "PikoDirectory", "TestSupport",
+                "CUV", "PikoCore", "PikoEngine", "PikoClient", "PikoRuntime", "PikoCluster", "PikoDirectory",
+                "TestSupport",
             ]),
         .testTarget(name: "PikoConfigTests", dependencies: ["PikoCore", "PikoConfig", "TestSupport"]),
         .testTarget(

@@ -115,7 +115,7 @@ static void connect_ends(void) {
     tcp_pair(cost.loop, &ends[0], &ends[1]);
     for (int i = 0; i < 2; i++) {
         cuv_stream *ws = cuv_ws_wrap(ends[i], &(cuv_ws_config){.client = i == 0}, NULL, NULL);
-        cost.ends[i] = cuv_yamux_new(ws, &(cuv_yamux_config){.client = i == 0}, &events, NULL);
+        cost.ends[i] = usual_session_new(ws, &(cuv_yamux_config){.client = i == 0}, &events, NULL);
     }
 }
 

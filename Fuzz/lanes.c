@@ -160,7 +160,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     freeze_time();
     game.loop = cuv_loop_new();
     cuv_yamux_config config = {.client = next() & 1, .max_lanes = 3, .lost_timeout_ms = 60000};
-    game.session = cuv_yamux_new(new_tap(), &config, &events, NULL);
+    game.session = usual_session_new(new_tap(), &config, &events, NULL);
     while (input.count > 0 && game.session) play(next());
     if (game.session) cuv_yamux_abort(game.session);
     for (int i = 0; i < 6; i++) turn(game.loop);

@@ -127,14 +127,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     freeze_time();
     game.loop = cuv_loop_new();
     cuv_yamux_config config = {.client = next() & 1, .lost_timeout_ms = 60000, .resumes = true};
-    game.session = cuv_yamux_new(new_tap(), &config, &events, NULL);
+    game.session = usual_session_new(new_tap(), &config, &events, NULL);
     while (input.count > 0 && game.session) play(next());
 
     game.in_callbacks = 0;
     use_tap(0);
     for (int i = 0; i < 6; i++) {
         turn(game.loop);
-        advance_time(CUV_YAMUX_CUT_MS / 4);
+        advance_time(CUT_TIMEOUT_MS / 4);
     }
     CHECK(!game.session);
     end_loop(game.loop);

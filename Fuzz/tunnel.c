@@ -214,7 +214,7 @@ static tap *begin(cuv_loop *loop) {
     cuv_stream *carrier = game.ws ? cuv_ws_wrap(&t->base, &ws, NULL, NULL) : &t->base;
     cuv_yamux_config config = {
         .client = game.client, .max_unacknowledged = mode & 8 ? 2 : 0, .max_streams = mode & 16 ? 4 : 0};
-    game.session = cuv_yamux_new(carrier, &config, &events, NULL);
+    game.session = usual_session_new(carrier, &config, &events, NULL);
     return t;
 }
 

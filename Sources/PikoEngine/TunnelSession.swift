@@ -42,7 +42,7 @@ extension TunnelSessionHandler {
     public func session(_ session: TunnelSession, wasCut error: EngineError?) {}
 }
 
-/// Limits and timeouts of a session. 0 selects the engine's default.
+/// Limits and timeouts of a session. A limit of 0 selects the engine's default.
 public struct TunnelSettings: Sendable {
     /// True on the side that dialled. An agent opens streams only to renew its token; a node that dials another node
     /// opens all streams, with odd ids.
@@ -54,9 +54,9 @@ public struct TunnelSettings: Sendable {
     /// Bytes.
     public var sessionWindow: UInt64 = 0
     /// Time without traffic from the peer before a ping is sent.
-    public var pingInterval: TimeAmount = .zero
+    public var pingInterval: TimeAmount
     /// Time without traffic after a ping before the session is considered lost.
-    public var pingTimeout: TimeAmount = .zero
+    public var pingTimeout: TimeAmount = FailoverTiming.pingTimeout
     /// Replaces `pingInterval` while no stream is open. 0: use `pingInterval`.
     public var idlePingInterval: TimeAmount = .zero
     /// Time without traffic before the session is considered lost, if that is later than the ping timeout. 0:
@@ -74,14 +74,21 @@ public struct TunnelSettings: Sendable {
     /// Whether each stream begins with the initial window, whatever earlier ones have needed.
     package var lendsNoWindows = false
 
-    public init(isClient: Bool) { self.isClient = isClient }
+    public init(isClient: Bool) {
+        self.isClient = isClient
+        pingInterval = isClient ? FailoverTiming.clientPingInterval : FailoverTiming.serverPingInterval
+    }
 
     fileprivate var raw: cuv_yamux_config {
-        cuv_yamux_config(
+        // 49 days are as good as any longer time.
+        func duration(_ time: TimeAmount) -> UInt32 { UInt32(clamping: time.milliseconds) }
+
+        return cuv_yamux_config(
             client: isClient, max_streams: maxStreams, max_unacknowledged: maxUnacknowledged, max_window: maxWindow,
-            session_window: sessionWindow, ping_interval_ms: pingInterval.milliseconds,
-            ping_timeout_ms: pingTimeout.milliseconds,
-            idle_ping_interval_ms: idlePingInterval.milliseconds, lost_timeout_ms: lostTimeout.milliseconds,
+            session_window: sessionWindow, ping_interval_ms: duration(pingInterval),
+            ping_timeout_ms: duration(pingTimeout), idle_ping_interval_ms: duration(idlePingInterval),
+            watched_ms: duration(FailoverTiming.clientPingInterval),
+            cut_timeout_ms: duration(FailoverTiming.cutTimeout), lost_timeout_ms: duration(lostTimeout),
             peer_serves_late: peerServesLate, starts_idle: startsIdle,
             max_lanes: maxLanes,
             resumes: resumes, lends_no_windows: lendsNoWindows)

@@ -19,6 +19,19 @@ static inline cuv_stream *cuv_tcp_dial(
     return cuv_tcp_dial_clamped(loop, to, timeout_ms, 0, false, owner, ctx, error);
 }
 
+enum { CUT_TIMEOUT_MS = 10000 };
+
+/// Like cuv_yamux_new. Durations that are 0 become those of FailoverTiming.swift.
+static inline cuv_yamux *usual_session_new(
+    cuv_stream *carrier, const cuv_yamux_config *config, const cuv_yamux_events *events, void *ctx) {
+    cuv_yamux_config all = *config;
+    if (!all.ping_interval_ms) all.ping_interval_ms = all.client ? 2800 : 2400;
+    if (!all.ping_timeout_ms) all.ping_timeout_ms = 2000;
+    all.watched_ms = 2800;
+    all.cut_timeout_ms = CUT_TIMEOUT_MS;
+    return cuv_yamux_new(carrier, &all, events, ctx);
+}
+
 #define CHECK(condition) \
     do { \
         if (!(condition)) { \

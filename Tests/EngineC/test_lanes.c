@@ -16,7 +16,7 @@ typedef struct written {
 
 static void pass(fixture *f, int milliseconds) {
     for (int at = 0; at <= milliseconds; at += LANE_TICK_MS) {
-        f->session->heard_ms = cuv_loop_now_ms(f->loop);
+        cuv_liveness_heard(&f->session->life, cuv_loop_now_ms(f->loop));
         advance_time(LANE_TICK_MS);
         turn(f->loop);
     }

@@ -255,7 +255,7 @@ static void check_outcome(const side *pair) {
 static bool has_streams(void) { return game.sessions[0]->alive > 1 || game.sessions[1]->alive > 1; }
 
 // A cut session that is aborted reports the status of its cut.
-static bool is_cut(void) { return game.sessions[0]->is_cut || game.sessions[1]->is_cut; }
+static bool is_cut(void) { return game.sessions[0]->resumption.is_cut || game.sessions[1]->resumption.is_cut; }
 
 static void play(uint64_t seed) {
     memset(&game, 0, sizeof game);
@@ -269,7 +269,7 @@ static void play(uint64_t seed) {
     for (int i = 0; i < 2; i++) {
         cuv_yamux_config config = {.client = i == 0, .max_lanes = LANES, .lost_timeout_ms = 600000};
         config.resumes = game.resumes;
-        game.sessions[i] = cuv_yamux_new(&tunnel->ends[i]->base, &config, &events, &game.sessions[i]);
+        game.sessions[i] = usual_session_new(&tunnel->ends[i]->base, &config, &events, &game.sessions[i]);
     }
     // A session without streams would not wait after a cut.
     int error;
@@ -278,7 +278,7 @@ static void play(uint64_t seed) {
 
     for (int opened = 0, steps = 0; opened < STREAMS || has_streams() || is_cut(); steps++) {
         CHECK(steps < 20000);
-        if (opened < STREAMS && !game.sessions[1]->silent && roll(10) == 0) open_stream(game.sides[opened++]);
+        if (opened < STREAMS && !yamux_is_silent(game.sessions[1]) && roll(10) == 0) open_stream(game.sides[opened++]);
         step();
     }
     for (int i = 0; i < STREAMS; i++) check_outcome(game.sides[i]);

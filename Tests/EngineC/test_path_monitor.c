@@ -20,7 +20,8 @@ static struct world {
 #define cuv_timer_disarm(timer) ((void)(world.due = OFF))
 #define cuv_timer_free(timer) cuv_timer_disarm(timer)
 #define cuv_stream_queued(stream) 0
-#define cuv_stream_delivery(stream) ((cuv_delivery){.acknowledged = world.delivered, .unacknowledged = world.backlog})
+#define cuv_stream_delivery(stream) \
+    ((cuv_delivery){.acknowledged = world.delivered, .unacknowledged = world.backlog, .is_pending = world.backlog > 0})
 #define ws_is_websocket(stream) true
 #define ws_ping(stream) (world.pings++, world.pongs)
 #define ws_pong_count(stream) world.pongs
@@ -35,7 +36,7 @@ static struct world {
 #define path_monitor_record_sent record_sent
 #define path_monitor_record_ack record_ack
 #define path_monitor_record_received record_received
-#include "net/path_monitor.c"
+#include "resume/path_monitor.c"
 
 static path_monitor *monitor;
 

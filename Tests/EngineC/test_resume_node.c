@@ -122,7 +122,7 @@ static world *begin(void) {
     pipe_new(w->loop, 20, 16 * 1024, &tunnel[0], &tunnel[1]);   // slow
     pipe_new(w->loop, 0, 1 << 20, &socket[0], &socket[1]);
     for (int i = 0; i < 2; i++)
-        w->sessions[i] = cuv_yamux_new(tunnel[i], &(cuv_yamux_config){.client = i == 1}, &session_events, w);
+        w->sessions[i] = usual_session_new(tunnel[i], &(cuv_yamux_config){.client = i == 1}, &session_events, w);
     int error;
     w->sides[0] = cuv_ws_wrap(socket[1], &(cuv_ws_config){.half_close = true}, &side_owner, w);
     w->sides[1] = cuv_yamux_open(w->sessions[0], &side_owner, w, &error);

@@ -98,7 +98,7 @@ static cuv_yamux *make_session(cuv_stream *carrier, bool client) {
     cuv_yamux_config config = {.client = client};
     cuv_stream *socket = cuv_ws_wrap(carrier, &web, NULL, NULL);
     CHECK(socket != NULL);
-    return cuv_yamux_new(socket, &config, client ? &agent : &server, NULL);
+    return usual_session_new(socket, &config, client ? &agent : &server, NULL);
 }
 
 static void on_tunnel(void *ctx, cuv_listener *listener, cuv_stream *stream) {

@@ -113,7 +113,7 @@ static world *begin(cuv_loop *loop, cuv_stream *a, cuv_stream *b, int streams) {
     w->scratch = malloc(SCRATCH);
     for (int i = 0; i < 2; i++) {
         cuv_yamux_config config = {.client = i == 0};
-        w->sessions[i] = cuv_yamux_new(w->carriers[i], &config, &events, w);
+        w->sessions[i] = usual_session_new(w->carriers[i], &config, &events, w);
     }
     for (int i = 0; i < 2 * streams; i++) w->sides[i].piece = 1;
     return w;

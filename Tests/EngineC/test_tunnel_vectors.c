@@ -92,7 +92,7 @@ static const cuv_yamux_events events = {
 
 static cuv_yamux *session_on(tap *t, bool client, heard *h) {
     cuv_stream *ws = cuv_ws_wrap(&t->base, &(cuv_ws_config){.client = client}, NULL, NULL);
-    return cuv_yamux_new(ws, &(cuv_yamux_config){.client = client}, &events, h);
+    return usual_session_new(ws, &(cuv_yamux_config){.client = client}, &events, h);
 }
 
 static void finish(cuv_loop *loop, tap *t, heard *h, bool *gone) {

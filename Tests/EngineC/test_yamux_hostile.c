@@ -281,7 +281,7 @@ static void an_unanswered_ping_ends_the_session(void) {
     end(f);
 }
 
-static bool has_asked_again(void *ctx) { return ((fixture *)ctx)->session->ping_id > 1; }
+static bool has_asked_again(void *ctx) { return ((fixture *)ctx)->session->pings.last > 1; }
 
 // A peer that never answers pings but sends something now and then is alive; the next silence gets a new ping.
 static void whatever_the_peer_says_is_a_sign_of_life(void) {
@@ -316,9 +316,9 @@ static void who_stood_still_does_not_blame_the_peer(void) {
     size_t at = 0;
     await_frames(f);
     expect(f, &at, PING, SYN, 0, 1);
-    f->session->ping_expires_ms -= 30000;
+    f->session->life.since_ms -= 30000;
     yamux_on_timer(f->session);
-    CHECK(f->closed == 0 && f->session && f->session->ping_expires_ms >= cuv_loop_now_ms(f->loop) + 1000);
+    CHECK(f->closed == 0 && f->session && f->session->life.since_ms >= cuv_loop_now_ms(f->loop) + 1000);
     feed(f, PING, ACK, 0, 1);
     CHECK(cuv_yamux_round_trip(f->session) > 0);
     turn_until(f->loop, is_closed, f, 5);
@@ -334,7 +334,7 @@ static void who_is_always_late_gives_a_silent_peer_up(void) {
     expect(f, &at, PING, SYN, 0, 1);
     for (int i = 0; i < 2; i++) {
         CHECK(f->closed == 0 && f->session);
-        f->session->ping_expires_ms -= 30000;
+        f->session->life.since_ms -= 30000;
         yamux_on_timer(f->session);
     }
     turn(f->loop);   // no second wait
@@ -365,7 +365,7 @@ static void a_session_with_a_lost_timeout_survives_a_silent_peer(void) {
 static fixture *begin_quiet(void) {
     fixture *f = begin_with((cuv_yamux_config){
         .ping_interval_ms = 1000, .ping_timeout_ms = 50, .idle_ping_interval_ms = 60000, .lost_timeout_ms = 90000});
-    f->session->heard_ms = cuv_loop_now_ms(f->loop) - 20000;
+    cuv_liveness_heard(&f->session->life, cuv_loop_now_ms(f->loop) - 20000);
     return f;
 }
 

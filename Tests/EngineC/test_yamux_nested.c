@@ -60,14 +60,14 @@ static void set_up(stage *s, uint64_t idle_ms, uint64_t timeout_ms) {
     cuv_yamux_config lower = {
         .client = true, .ping_interval_ms = 50, .idle_ping_interval_ms = idle_ms, .ping_timeout_ms = timeout_ms,
         .lost_timeout_ms = 1000};
-    s->session = cuv_yamux_new(carrier, &lower, &events, &s->lower);
+    s->session = usual_session_new(carrier, &lower, &events, &s->lower);
     int error = 0;
     cuv_stream *stream = cuv_yamux_open(s->session, &no_owner, NULL, &error);
     CHECK(stream);
     cuv_yamux_config upper = {
         .client = true, .ping_interval_ms = 50, .idle_ping_interval_ms = 50, .ping_timeout_ms = timeout_ms,
         .lost_timeout_ms = 1000};
-    s->carried = cuv_yamux_new(stream, &upper, &events, &s->upper);
+    s->carried = usual_session_new(stream, &upper, &events, &s->upper);
     CHECK(s->carried);
 }
 

@@ -99,19 +99,23 @@ static void a_slow_receiver_shows_that_it_is_alive(void) {
 }
 
 static void answer_after(fixture *f, uint64_t milliseconds) {
-    f->session->ping_sent_ns = 0;
+    f->session->pings.sent_ns = 0;
     yamux_measure(f->session);
-    f->session->ping_sent_ns -= milliseconds * 1000000;
-    feed(f, PING, ACK, 0, f->session->ping_id);
+    f->session->pings.sent_ns -= milliseconds * 1000000;
+    feed(f, PING, ACK, 0, f->session->pings.last);
+}
+
+static uint64_t next_timer(fixture *f) {
+    yamux_on_timer(f->session);
+    return f->session->timer_at_ms;
 }
 
 // Returns the timeout of the next ping.
 static uint64_t ping_timeout(fixture *f) {
-    f->session->heard_ms = cuv_loop_now_ms(f->loop) - 20000;
-    f->session->asked_ms = 0;
+    cuv_liveness_heard(&f->session->life, cuv_loop_now_ms(f->loop) - 20000);
     CHECK(cuv_yamux_awaits_answer(f->session));
-    uint64_t timeout = f->session->ping_expires_ms - f->session->asked_ms;
-    feed(f, PING, ACK, 0, f->session->ping_id);
+    uint64_t timeout = next_timer(f) - f->session->life.since_ms;
+    feed(f, PING, ACK, 0, f->session->pings.last);
     return timeout;
 }
 

@@ -49,7 +49,7 @@ static void start_session(end *e, cuv_stream *carrier, bool is_client, bool resu
     cuv_yamux_config config = {
         .client = is_client, .lost_timeout_ms = LOST_MS, .idle_ping_interval_ms = is_client ? 25000 : 55000,
         .resumes = resumes};
-    e->session = cuv_yamux_new(carrier, &config, &events, e);
+    e->session = usual_session_new(carrier, &config, &events, e);
 }
 
 static void on_stream(void *ctx, cuv_yamux *session, cuv_stream *stream) {
@@ -184,7 +184,7 @@ static void a_cut_session_opens_no_streams_and_waits_ten_seconds(void) {
     int error;
     CHECK(!cuv_yamux_open(ends[NODE].session, &owner, NULL, &error) && error == CUV_E_GOING_AWAY);
 
-    pass(CUV_YAMUX_CUT_MS - 50);
+    pass(CUT_TIMEOUT_MS - 50);
     for (int i = 0; i < 2; i++) CHECK(ends[i].stream && ends[i].silent && ends[i].cuts == 1);
     pass(60);
     for (int i = 0; i < 2; i++) CHECK(!ends[i].session && ends[i].status == CUV_E_ABORTED);
@@ -197,7 +197,7 @@ static void the_node_waits_longer_while_a_lane_is_open(int lane_ms, int expected
     open_stream(&ends[NODE]);
     tap *lanes[2];
     for (int i = 0; i < 2; i++) {
-        ends[i].session->max_lanes = 1;
+        ends[i].session->config.max_lanes = 1;
         lanes[i] = tap_new(loop);
         CHECK(cuv_lanes_add(ends[i].session, &lanes[i]->base));
     }
@@ -208,7 +208,7 @@ static void the_node_waits_longer_while_a_lane_is_open(int lane_ms, int expected
     for (int ms = 0; ms < expected_ms; ms += 100) {
         bool agent_waits = ends[AGENT].session != NULL;
         CHECK(ends[NODE].session);
-        CHECK(agent_waits == (ms < CUV_YAMUX_CUT_MS));
+        CHECK(agent_waits == (ms < CUT_TIMEOUT_MS));
         for (int i = 0; i < 2; i++) {
             if (ends[i].session && ms < lane_ms) tap_feed(lanes[i], heartbeat, sizeof heartbeat, sizeof heartbeat);
             if (ends[i].session && ms == lane_ms) cuv_stream_abort(&lanes[i]->base);
@@ -436,9 +436,9 @@ static void a_session_that_is_aborted_ahead_delivers_nothing_more(void) {
 int main(void) {
     freeze_time();
     a_cut_session_opens_no_streams_and_waits_ten_seconds();
-    the_node_waits_longer_while_a_lane_is_open(5000, CUV_YAMUX_CUT_MS);
+    the_node_waits_longer_while_a_lane_is_open(5000, CUT_TIMEOUT_MS);
     the_node_waits_longer_while_a_lane_is_open(14900, 15000);
-    the_node_waits_longer_while_a_lane_is_open(LOST_MS, 2 * CUV_YAMUX_CUT_MS);
+    the_node_waits_longer_while_a_lane_is_open(LOST_MS, 2 * CUT_TIMEOUT_MS);
     a_silent_session_waits_longer_and_continues_on_a_new_connection();
     an_idle_session_does_not_wait();
     the_node_stops_waiting_with_its_last_stream();

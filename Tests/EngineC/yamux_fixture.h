@@ -102,7 +102,7 @@ static inline fixture *begin_with(cuv_yamux_config config) {
     f->loop = cuv_loop_new();
     f->t = tap_new(f->loop);
     f->reads = true;
-    f->session = cuv_yamux_new(&f->t->base, &config, &events, f);
+    f->session = usual_session_new(&f->t->base, &config, &events, f);
     CHECK(f->session && cuv_yamux_carrier(f->session) == &f->t->base);
     return f;
 }

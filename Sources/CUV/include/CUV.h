@@ -18,6 +18,7 @@
 #include "cuv_lanes.h"
 #include "cuv_life_lock.h"
 #include "cuv_listener.h"
+#include "cuv_liveness.h"
 #include "cuv_unix.h"
 #include "cuv_status.h"
 #include "cuv_fd_store.h"

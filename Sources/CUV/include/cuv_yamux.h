@@ -45,11 +45,7 @@ typedef struct cuv_yamux_events {
     void (*on_cut)(void *ctx, cuv_yamux *session, int error);
 } cuv_yamux_events;
 
-/// How long a cut session waits for a new connection, unless lost_timeout_ms ends it earlier. A server with an
-/// open lane waits up to twice as long.
-enum { CUV_YAMUX_CUT_MS = 10000 };
-
-/// The parameters of cuv_yamux_new. 0 selects the default.
+/// The parameters of cuv_yamux_new. The durations that are required come from FailoverTiming.swift.
 typedef struct cuv_yamux_config {
     bool client;   ///< this side dialed; it opens odd stream ids, the other side even ones from 2
     /// Maximum number of open streams. Above it, the session refuses the peer's streams with RST, and cuv_yamux_open
@@ -62,19 +58,23 @@ typedef struct cuv_yamux_config {
     /// Maximum number of bytes by which all receive windows of the session together can grow. 0: 64 MiB. All sessions
     /// of the process share 512 MiB; a session can take at most a quarter of what the others leave.
     uint64_t session_window;
-    /// Milliseconds without a byte from the peer until the session sends a ping. 0: 2,400 for a server, so that it
-    /// usually sends the pings, and 2,800 for a client.
-    uint64_t ping_interval_ms;
-    /// Milliseconds without a byte from the peer after a ping until the session is lost. 0: 2,000. The round trip of a
+    /// Milliseconds without a byte from the peer until the session sends a ping. Required.
+    uint32_t ping_interval_ms;
+    /// Milliseconds without a byte from the peer after a ping until the session is lost. Required. The round trip of a
     /// peer that keeps answering late is added, up to 8,000.
-    uint64_t ping_timeout_ms;
+    uint32_t ping_timeout_ms;
     /// Like ping_interval_ms, while the session has no streams. 0: the same as ping_interval_ms.
-    uint64_t idle_ping_interval_ms;
+    uint32_t idle_ping_interval_ms;
+    /// How long a client pings often after its last stream (cuv_liveness.h). Required with `resumes`.
+    uint32_t watched_ms;
+    /// How long a cut session waits for a new connection, unless lost_timeout_ms ends it earlier. A server with an
+    /// open lane waits up to twice as long. Required with `resumes`.
+    uint32_t cut_timeout_ms;
     /// Milliseconds without a byte from the peer until the session is lost, if that is later than a ping's timeout.
     /// The session then survives a network failure. If the peer was quiet, the session sends a ping before it opens a
     /// stream: new streams wait for the answer, or end unsent with CUV_E_GOING_AWAY.
     /// 0: the session is lost when a ping times out.
-    uint64_t lost_timeout_ms;
+    uint32_t lost_timeout_ms;
     /// The peer still serves streams that we open before we read its GO_AWAY (this implementation does). If false, and
     /// the session is lost after a GO_AWAY, the streams that the peer has not acknowledged end with CUV_E_GOING_AWAY.
     bool peer_serves_late;
@@ -164,7 +164,7 @@ cuv_stream *cuv_yamux_carrier(const cuv_yamux *session);
 /// Returns how many bytes TCP retransmits in vain on the connection below all sessions. Loop thread only.
 size_t cuv_yamux_stuck_bytes(const cuv_yamux *session);
 /// Returns the time since the peer was last heard if something was sent since, and otherwise 0. Loop thread only.
-uint64_t cuv_yamux_unanswered_ms(const cuv_yamux *session);
+uint64_t cuv_yamux_unanswered_ms(cuv_yamux *session);
 
 /// Sets the maximum number of bytes by which the receive windows of all sessions of the process can grow together.
 /// Default: 512 MiB. Call it before the first session is created. Any thread.

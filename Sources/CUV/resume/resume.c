@@ -10,7 +10,7 @@
 #include "cuv_timer.h"
 #include "cuv_yamux.h"
 #include "cw_resume.h"
-#include "net/path_monitor.h"
+#include "path_monitor.h"
 #include "resume_closing.h"
 #include "resume_compression.h"
 #include "resume_frames.h"

@@ -9,9 +9,6 @@
 
 enum { DEFAULT_STREAMS = 65536, DEFAULT_UNACKNOWLEDGED = 256 };
 enum { DEFAULT_WINDOW = 16 << 20, DEFAULT_SESSION_WINDOW = 64 << 20 };
-// Both ends detect a dead peer within 5 s, but not much earlier: a peer that gets no processor time for some seconds is
-// not dead. A ping of one end also shows the other end that the peer is alive, so it is enough if one end sends pings.
-enum { SERVER_PING_MS = 2400, CLIENT_PING_MS = 2800, PING_TIMEOUT_MS = 2000 };
 
 static void carrier_ended(void *ctx, cuv_stream *carrier) {
     yamux_lose(ctx, 0);
@@ -67,30 +64,25 @@ static void finish(cuv_hook *hook) {
     cuv_object_give(session->loop, session, sizeof *session);
 }
 
-static uint64_t or_default(uint64_t value, uint64_t standard) { return value ? value : standard; }
+static uint32_t or_default(uint32_t value, uint32_t standard) { return value ? value : standard; }
 
-// 49 days are as good as any longer time.
-static uint32_t duration(uint64_t milliseconds, uint32_t standard) {
-    return (uint32_t)cuv_smaller(or_default(milliseconds, standard), UINT32_MAX);
-}
+static void configure(cuv_yamux *session, cuv_yamux_config config) {
+    CUV_ASSERT(config.ping_interval_ms > 0 && config.ping_timeout_ms > 0);
+    CUV_ASSERT(!config.resumes || (config.watched_ms > 0 && config.cut_timeout_ms > 0));
+    config.max_streams = or_default(config.max_streams, DEFAULT_STREAMS);
+    config.max_unacknowledged = or_default(config.max_unacknowledged, DEFAULT_UNACKNOWLEDGED);
+    config.idle_ping_interval_ms = or_default(config.idle_ping_interval_ms, config.ping_interval_ms);
+    config.max_lanes = (uint8_t)cuv_smaller(config.max_lanes, CUV_LANES_MAX);
+    config.resumes &= config.lost_timeout_ms > 0;
+    session->config = config;
 
-static void configure(cuv_yamux *session, const cuv_yamux_config *config) {
-    session->client = config->client;
-    session->next_id = config->client ? 1 : 2;
-    session->max_streams = (uint32_t)or_default(config->max_streams, DEFAULT_STREAMS);
-    session->max_unacknowledged = (uint32_t)or_default(config->max_unacknowledged, DEFAULT_UNACKNOWLEDGED);
+    session->next_id = config.client ? 1 : 2;
     session->own_path = CUV_NEW_PATH;
     session->path = &session->own_path;
     session->growth = yamux_growth_new(
-        session->path, (uint32_t)or_default(config->max_window, DEFAULT_WINDOW),
-        or_default(config->session_window, DEFAULT_SESSION_WINDOW));
-    session->growth.lends_no_windows = config->lends_no_windows;
-    session->ping_interval_ms = duration(config->ping_interval_ms, config->client ? CLIENT_PING_MS : SERVER_PING_MS);
-    session->ping_timeout_ms = duration(config->ping_timeout_ms, PING_TIMEOUT_MS);
-    session->idle_interval_ms = duration(config->idle_ping_interval_ms, session->ping_interval_ms);
-    session->lost_timeout_ms = duration(config->lost_timeout_ms, 0);
-    session->peer_serves_late = config->peer_serves_late;
-    session->max_lanes = (uint8_t)cuv_smaller(config->max_lanes, CUV_LANES_MAX);
+        session->path, or_default(config.max_window, DEFAULT_WINDOW),
+        config.session_window ? config.session_window : DEFAULT_SESSION_WINDOW);
+    session->growth.lends_no_windows = config.lends_no_windows;
 }
 
 static void prepare(cuv_yamux *session) {
@@ -99,7 +91,7 @@ static void prepare(cuv_yamux *session) {
     for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) cuv_list_init(lists[i]);
     session->flush.run = yamux_run_flush;
     session->finish.run = finish;
-    session->tail_header = UINT32_MAX;
+    session->batch.tail_header = UINT32_MAX;
     uint32_t seed = 0;
     if (cuv_random(&seed, sizeof seed) < 0) seed = (uint32_t)cuv_now_ns();
     yamux_table_init(&session->table, seed);
@@ -125,8 +117,8 @@ cuv_yamux *cuv_yamux_new(
     cuv_yamux *session = cuv_object_take(loop, sizeof *session);
     if (!session) return NULL;
     session->timer = cuv_timer_new(loop, yamux_on_timer, session);
-    session->resumes = config->resumes && config->lost_timeout_ms;
-    if (session->timer && session->resumes) carrier = resume_session_new(carrier);
+    configure(session, *config);
+    if (session->timer && session->config.resumes) carrier = resume_session_new(carrier);
     if (!session->timer || !carrier) {
         cuv_timer_free(session->timer);
         cuv_object_give(loop, session, sizeof *session);
@@ -136,24 +128,23 @@ cuv_yamux *cuv_yamux_new(
     session->events = events;
     session->ctx = ctx;
     cuv_loop_tally(loop)->sessions += 1;
-    configure(session, config);
     prepare(session);
     // Sessions that were created at the same time must not send all their pings at the same time.
-    uint64_t early = session->table.seed % (session->ping_interval_ms / 4 + 1);
+    uint64_t early = session->table.seed % (session->config.ping_interval_ms / 4 + 1);
     session->tidied_ms = cuv_loop_now_ms(loop);
-    session->heard_ms = session->tidied_ms - early;
-    session->wrote_ms = session->used_ms = (uint32_t)session->tidied_ms;
-    session->is_new = session->client && session->resumes;
-    if (config->starts_idle) session->used_ms -= UINT32_MAX / 2;
-    yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
+    session->wrote_ms = (uint32_t)session->tidied_ms;
+    cuv_liveness_heard(&session->life, session->tidied_ms - early);
+    cuv_liveness_used(&session->life, session->tidied_ms - (config->starts_idle ? UINT32_MAX / 2 : 0));
+    session->resumption.is_new = session->config.client && session->config.resumes;
+    yamux_need_timer(session, session->life.sign_ms + session->config.ping_interval_ms);
     take_over(session, carrier);
     // Later, the answer may wait behind an upload in the buffers of an ingress.
-    if ((session->client && session->lost_timeout_ms) || session->max_lanes) yamux_measure(session);
+    if ((config->client && config->lost_timeout_ms) || config->max_lanes) yamux_measure(session);
     return session;
 }
 
 void yamux_tell_served(cuv_yamux *session) {
-    if (session->over || !session->go_away_read || session->alive > 0) return;
+    if (session->over || session->leaving != YAMUX_GO_AWAY_READ || session->alive > 0) return;
     if (yamux_confirm_last_bytes(session)) return;
     if (session->events->on_served) session->events->on_served(session->ctx, session);
 }
@@ -170,8 +161,8 @@ void yamux_lose(cuv_yamux *session, int status) {
         yamux_stream_lose(CUV_CONTAINER(at, yamux_stream, all));
     if (session->lanes) lanes_abort_all(session->lanes);
     yamux_table_free(&session->table);
-    cuv_buf_give(session->loop, session->batch);
-    session->batch = NULL;
+    cuv_buf_give(session->loop, session->batch.frames);
+    session->batch.frames = NULL;
     cuv_hook_cancel(&session->flush);
     cuv_timer_free(session->timer);
     session->timer = NULL;
@@ -200,13 +191,13 @@ void yamux_oddity(cuv_yamux *session) {
 }
 
 static void say_go_away(cuv_yamux *session, uint32_t code) {
-    if (session->said_go_away) return;
-    session->said_go_away = true;
+    if (session->leaving != YAMUX_STAYS) return;
+    session->leaving = YAMUX_SAID_GO_AWAY;
     yamux_put(session, CW_YAMUX_GO_AWAY, 0, 0, code);
 }
 
 void cuv_yamux_go_away(cuv_yamux *session, uint32_t code) {
-    if (session->over || session->said_go_away) return;
+    if (session->over || session->leaving != YAMUX_STAYS) return;
     say_go_away(session, code);
     if (!session->over) yamux_confirm_go_away(session);
 }
@@ -228,7 +219,7 @@ void cuv_yamux_close(cuv_yamux *session) {
 void cuv_yamux_abort(cuv_yamux *session) {
     if (!session->carrier) return;
     cuv_stream *carrier = session->carrier;
-    yamux_lose(session, session->is_cut ? session->status : CUV_E_ABORTED);
+    yamux_lose(session, session->resumption.is_cut ? session->status : CUV_E_ABORTED);
     cuv_stream_abort(carrier);
 }
 

@@ -17,9 +17,21 @@ static bool awaits_ack_or_fin(const yamux_lane *lane) { return lane->sent != lan
 
 bool lane_is_open(const yamux_lane *lane) { return lane->carrier && lane->id && !lane->fin_sent; }
 
+// Closing a lane loses no data, so its timeout is short.
+static cuv_liveness_timing timing_of(const yamux_lane *lane) {
+    uint64_t round_trip_ns = lane->session->path->last_ns;
+    return (cuv_liveness_timing){
+        .timeout_ms = STALL_MS + 4 * round_trip_ns / 1000000, .lost_ms = TIMEOUT_MS + 8 * round_trip_ns / 1000000};
+}
+
+static void expect_heartbeat(yamux_lane *lane) {
+    cuv_liveness_heard(&lane->life, session_now_ms(lane->session));
+    cuv_liveness_asked(&lane->life, 0, 0, lane->life.heard_ms);
+}
+
 bool lane_is_stalled(const yamux_lane *lane) {
-    uint64_t limit = STALL_MS + 4 * lane->session->path->last_ns / 1000000;
-    return session_now_ms(lane->session) - lane->heard_ms > limit;
+    if (lane->life.state != CUV_PEER_ASKED) return true;
+    return session_now_ms(lane->session) > cuv_liveness_due_ms(&lane->life, timing_of(lane));
 }
 
 // Returns whether the lane can close without reporting an error: nothing is in flight, and it is unused or the peer is
@@ -191,7 +203,7 @@ static size_t deliver_payload(yamux_lane *lane, const uint8_t *bytes, size_t cou
     lane->frame.length -= part;
     lane->frame.value += part;
     lane->received += part;
-    lane->used_ms = lane->heard_ms;
+    lane->used_ms = lane->life.heard_ms;
     session->carrier->bytes_read += part;
     lanes_start_ticking(session->lanes);
 
@@ -208,7 +220,7 @@ static size_t deliver_payload(yamux_lane *lane, const uint8_t *bytes, size_t cou
 static size_t on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count) {
     (void)carrier;
     yamux_lane *lane = ctx;
-    lane->heard_ms = session_now_ms(lane->session);
+    expect_heartbeat(lane);
     lanes_record_activity(lane->session->lanes);
     for (size_t taken = 0; taken < count && lane->carrier;)
         taken += (lane->frame.length > 0 ? deliver_payload : parse_header)(lane, bytes + taken, count - taken);
@@ -217,10 +229,11 @@ static size_t on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size
 
 // Time.
 
-// Closing a lane loses no data, so the timeout is short. It also limits how long a peer can keep a retired lane open.
-static bool has_timed_out(const yamux_lane *lane, uint64_t now) {
-    uint64_t since = lane->fin_sent ? cuv_smaller(lane->retired_ms, lane->heard_ms) : lane->heard_ms;
-    return now - since > TIMEOUT_MS + 8 * lane->session->path->last_ns / 1000000;
+// The timeout also limits how long a peer can keep a retired lane open.
+static bool has_timed_out(yamux_lane *lane, uint64_t now) {
+    cuv_liveness_timing timing = timing_of(lane);
+    if (lane->fin_sent && now - lane->retired_ms > timing.lost_ms) return true;
+    return cuv_liveness_look(&lane->life, timing, (cuv_delivery){0}, now) == CUV_LIVENESS_GIVE_UP;
 }
 
 bool lane_tick(yamux_lane *lane) {
@@ -268,7 +281,7 @@ yamux_lane *lane_new(yamux_lanes *lanes, cuv_stream *carrier, uint32_t id) {
     *lane = (yamux_lane){.session = lanes->session, .carrier = carrier, .id = id};
     lane->wrote_ms = session_now_ms(lanes->session);
     lane->used_ms = lane->wrote_ms;
-    lane->heard_ms = lane->wrote_ms;
+    expect_heartbeat(lane);
     cuv_list_init(&lane->ready);
     cuv_list_add(&lanes->all, &lane->link);
     lanes->count += 1;

@@ -24,7 +24,7 @@ typedef enum connection_choice { TUNNEL, TUNNEL_BY_ALLOWANCE, HOLD, LANE } conne
 static bool would_lanes_help(yamux_lanes *lanes, uint64_t now) {
     const cuv_yamux *connection = outermost_session(lanes->session);
     if (connection->over) return false;
-    if (!connection->is_cut) cuv_path_observe(connection->path, connection->carrier, connection->congested);
+    if (!connection->resumption.is_cut) cuv_path_observe(connection->path, connection->carrier, connection->congested);
     lanes->used_ms = now;
     return (lanes->survey->is_hidden || cuv_path_is_lossy(connection->path, now)) && lanes_have_resend_memory(lanes);
 }
@@ -146,7 +146,7 @@ static void ask_for_rate(yamux_lanes *lanes, const stream_lane_state *route) {
     bool is_new = route->began_ms + lanes->survey->round_trip_ms > session_now_ms(lanes->session);
     if (!is_new || lanes->survey->rate.current.in_tunnel == 0) return;
     lanes->needs_rate = true;
-    if (!lanes->session->pinging) cuv_loop_soon(lanes->session->loop, &lanes->review);
+    if (!yamux_is_pinging(lanes->session)) cuv_loop_soon(lanes->session->loop, &lanes->review);
 }
 
 static connection_choice allow_in_tunnel_up_to(yamux_lanes *lanes, stream_lane_state *route, uint32_t total) {

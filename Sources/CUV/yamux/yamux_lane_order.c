@@ -156,7 +156,7 @@ static void handle_offset_frame(yamux_stream *stream, uint32_t offset) {
     route->has_peer_origin = true;
     route->tunnel_offset = offset;
     if (is_first && (stream->state & YAMUX_ACK_HELD)) send_lane_control_frame(stream, CW_LANE_KNOWN, 0);
-    else if (is_first && stream->session->lazy_count) yamux_leave_soon(stream->session);   // to send its ACK
+    else if (is_first && stream->session->batch.lazy_count) yamux_leave_soon(stream->session);   // to send its ACK
     deliver_in_order_ranges(route);
 }
 

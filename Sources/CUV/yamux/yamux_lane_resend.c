@@ -11,7 +11,7 @@ static void charge_copies_to_budget(const yamux_lane *lane, size_t before) {
 
     cuv_stream *carrier = lane->session->carrier;
     uint32_t bytes = (uint32_t)lane->session->lanes->copied_bytes;
-    if (carrier && lane->session->resumes) resume_session_set_extra_bytes(carrier, bytes);
+    if (carrier && lane->session->config.resumes) resume_session_set_extra_bytes(carrier, bytes);
     else if (carrier) cuv_memory_set_extra_bytes(carrier, bytes);
 }
 

@@ -20,12 +20,12 @@ static void send_lane_control_frame(cuv_yamux *session, uint16_t kind, uint32_t 
 
 // Returns whether the session has ended or the server has sent GO_AWAY. No more lanes are requested then.
 static bool is_shutting_down(const cuv_yamux *session) {
-    return session->over || (session->client ? session->no_more_opens : session->said_go_away);
+    return session->over || (session->config.client ? session->no_more_opens : session->leaving != YAMUX_STAYS);
 }
 
 bool lanes_can_open_more(const yamux_lanes *lanes) {
     if (lanes->is_unavailable || is_shutting_down(lanes->session)) return false;
-    if (lanes->open_count < lanes->session->max_lanes) return true;
+    if (lanes->open_count < lanes->session->config.max_lanes) return true;
     EACH_LANE(lane, lanes) if (lane->carrier && !lane->id) return true;
     return false;
 }
@@ -35,12 +35,9 @@ bool lanes_can_open_more(const yamux_lanes *lanes) {
 void lanes_record_activity(yamux_lanes *lanes) {
     cuv_yamux *session = lanes->session;
     uint64_t now = session_now_ms(session);
-    if (session->heard_ms != lanes->lane_heard_ms) lanes->tunnel_heard_ms = session->heard_ms;
-    if (session->silent || session->probing || now - lanes->tunnel_heard_ms > SUBSTITUTE_MS) return;
-    session->heard_ms = now;
-    lanes->lane_heard_ms = now;
-    cuv_yamux *below = session->below;
-    if (below && !below->silent && !below->probing) below->heard_ms = now;
+    if (now - session->life.heard_ms > SUBSTITUTE_MS) return;
+    for (; session && !yamux_is_silent(session) && !session->probing; session = session->below)
+        cuv_liveness_vouched(&session->life, now);
 }
 
 // The number of lanes.
@@ -63,12 +60,12 @@ static void request_lanes(yamux_lanes *lanes, uint64_t now) {
     if (is_shutting_down(session)) return;
 
     uint32_t need = count_needed_lanes(lanes);
-    if (now - lanes->wanted_ms >= (session->client ? 2 : 1) * WANT_MS) lanes->wanted = 0;
-    if (session->client && lanes->wanted > need) need = lanes->wanted;
-    need = (uint32_t)cuv_smaller(need, session->max_lanes);
+    if (now - lanes->wanted_ms >= (session->config.client ? 2 : 1) * WANT_MS) lanes->wanted = 0;
+    if (session->config.client && lanes->wanted > need) need = lanes->wanted;
+    need = (uint32_t)cuv_smaller(need, session->config.max_lanes);
     if (need <= lanes->open_count) return;
 
-    if (session->client) {
+    if (session->config.client) {
         lanes_start_ticking(lanes);
         if (session->events->on_lanes_missing && cuv_lanes_have_room(session))
             session->events->on_lanes_missing(session->ctx, session, need - lanes->open_count);
@@ -111,9 +108,8 @@ static void rebalance_lanes(cuv_hook *hook) {
     request_lanes(lanes, now);
 
     cuv_yamux *session = lanes->session;
-    bool can_measure =
-        !session->over && !session->pinging && !session->silent && lanes->survey->rate.current.in_tunnel > 0;
-    if (lanes->needs_rate && can_measure) yamux_ping_without_timeout(session);
+    bool can_measure = lanes->needs_rate && !session->over && !yamux_is_pinging(session) && !yamux_is_silent(session);
+    if (can_measure && lanes->survey->rate.current.in_tunnel > 0) yamux_ping_without_timeout(session);
     lanes->needs_rate = false;
 }
 
@@ -220,14 +216,14 @@ static void handle_lane_closed_frame(cuv_yamux *session, const cw_yamux_header *
 void lanes_handle_control_frame(cuv_yamux *session, const cw_yamux_header *note) {
     if (note->flags == CW_LANE_CLOSED || note->flags == CW_LANE_CLOSED_ACK)
         return handle_lane_closed_frame(session, note);
-    if (session->client != (note->flags == CW_LANE_WANT)) return yamux_protocol_error(session);
+    if (session->config.client != (note->flags == CW_LANE_WANT)) return yamux_protocol_error(session);
 
-    yamux_lanes *lanes = session->client ? lanes_get_or_create(session) : session->lanes;
+    yamux_lanes *lanes = session->config.client ? lanes_get_or_create(session) : session->lanes;
     if (!lanes) return;
 
     // The client clears the flag on each WANT, so that it sends UNAVAILABLE again if it still cannot dial.
-    lanes->is_unavailable = !session->client;
-    if (session->client) {
+    lanes->is_unavailable = !session->config.client;
+    if (session->config.client) {
         lanes->wanted = note->length;
         lanes->used_ms = session_now_ms(session);
         lanes->wanted_ms = lanes->used_ms;
@@ -239,18 +235,18 @@ void lanes_handle_control_frame(cuv_yamux *session, const cw_yamux_header *note)
 
 bool cuv_lanes_have_room(const cuv_yamux *session) {
     const yamux_lanes *lanes = session->lanes;
-    if (session->over || !session->max_lanes) return false;
+    if (session->over || !session->config.max_lanes) return false;
     // Closed lanes stay until the peer has reported what arrived.
-    return !lanes || (lanes->open_count < session->max_lanes && lanes->count < 4u * session->max_lanes);
+    return !lanes || (lanes->open_count < session->config.max_lanes && lanes->count < 4u * session->config.max_lanes);
 }
 
 bool cuv_lanes_add(cuv_yamux *session, cuv_stream *carrier) {
     yamux_lanes *lanes = cuv_lanes_have_room(session) ? lanes_get_or_create(session) : NULL;
     if (!lanes) return false;
     // An id is reused only after 65,535 others, so no note about it is still in flight.
-    if (session->client) session->last_lane = (uint16_t)(session->last_lane % UINT16_MAX + 1);
+    if (session->config.client) session->last_lane = (uint16_t)(session->last_lane % UINT16_MAX + 1);
     if (!lane_new(lanes, carrier, session->last_lane)) return false;
-    if (!session->client || session->over) return true;
+    if (!session->config.client || session->over) return true;
     lanes->is_unavailable = false;
     cuv_loop_soon(session->loop, &lanes->review);
     return true;
@@ -258,7 +254,7 @@ bool cuv_lanes_add(cuv_yamux *session, cuv_stream *carrier) {
 
 void cuv_lanes_report_unavailable(cuv_yamux *session) {
     yamux_lanes *lanes = session->lanes;
-    if (!lanes || !session->client || session->over || lanes->is_unavailable) return;
+    if (!lanes || !session->config.client || session->over || lanes->is_unavailable) return;
     lanes->is_unavailable = true;
     send_lane_control_frame(session, CW_LANE_UNAVAILABLE, 0, 0);
 }

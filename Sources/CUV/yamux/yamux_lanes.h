@@ -38,7 +38,7 @@ typedef struct yamux_lane {
     cuv_link resend;          // in lanes->resends
     uint64_t used_ms;         // when data was last sent or received
     uint64_t wrote_ms;
-    uint64_t heard_ms;
+    cuv_liveness life;        // a heartbeat is always expected
     uint64_t retired_ms;      // when its FIN was sent
     cw_lane_header frame;     // the rest of the data frame that is being received
     uint8_t head[CW_LANE_HEADER_SIZE];
@@ -115,11 +115,7 @@ typedef struct yamux_lanes {
     uint32_t last_stream;     // the id of the small stream that was active last
     uint64_t last_ms;         // when that was
     uint64_t other_ms;        // when another small stream was active last
-    uint64_t tunnel_heard_ms; // when bytes last arrived in the tunnel itself
-    uint64_t lane_heard_ms;   // the last value that a lane gave to session->heard_ms
 } yamux_lanes;
-
-static inline uint64_t session_now_ms(const cuv_yamux *session) { return cuv_loop_now_ms(session->loop); }
 
 // yamux_lanes.c: the set of lanes of a session.
 /// Returns session->lanes, and creates it if needed. Returns NULL only when out of memory.

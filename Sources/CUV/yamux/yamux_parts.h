@@ -7,6 +7,10 @@
 
 #include "yamux_types.h"
 
+static inline uint64_t session_now_ms(const cuv_yamux *session) { return cuv_loop_now_ms(session->loop); }
+static inline bool yamux_is_silent(const cuv_yamux *session) { return session->life.state == CUV_PEER_SILENT; }
+static inline bool yamux_is_pinging(const cuv_yamux *session) { return session->pings.answered != session->pings.last; }
+
 static inline cuv_yamux *outermost_session(cuv_yamux *session) {
     while (session->below) session = session->below;
     return session;

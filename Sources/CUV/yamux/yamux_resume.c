@@ -6,31 +6,30 @@
 #include "yamux_lanes.h"
 
 enum {
-    RECENT_MS = 3500,    // a server opens streams without pinging first for this long after it last received bytes
-    WATCHED_MS = 2800,   // a client sends frequent pings for this long after its last stream, and few afterwards
-    RECHECK_MS = 50,     // a server that waits beyond CUV_YAMUX_CUT_MS checks its lanes this often
+    LATE_PING_MS = 700,  // a server opens streams without a ping for this much longer than its client watches
+    RECHECK_MS = 50,     // a server that waits beyond cut_timeout_ms checks its lanes this often
 };
 
 // Returns whether the session has streams in use. A stream that carries a nested session counts only if the nested
 // session has streams, or is still sending their last bytes while it closes.
 static bool has_streams(const cuv_yamux *session) {
-    if (session->alive > session->carried || (session->owes_fin && !session->over)) return true;
+    if (session->alive > session->carried || (session->resumption.owes_fin && !session->over)) return true;
     for (cuv_link *at = session->streams.next; at != &session->streams; at = at->next) {
         const cuv_yamux *carried = yamux_carried(&CUV_CONTAINER(at, yamux_stream, all)->base);
-        if (carried && (has_streams(carried) || (carried->over && session->client))) return true;
+        if (carried && (has_streams(carried) || (carried->over && session->config.client))) return true;
     }
     return false;
 }
 
 // Returns the byte offset after the last frame written, including the frames in the unsent batch.
 static uint32_t write_position(const cuv_yamux *session) {
-    return resume_session_written(session->carrier) + (session->batch ? session->batch->end : 0);
+    return resume_session_written(session->carrier) + (session->batch.frames ? session->batch.frames->end : 0);
 }
 
 // Returns how many bytes of completed streams the peer has not acknowledged yet.
 static uint32_t unacked_bytes_of_ended_streams(const cuv_yamux *session) {
     uint32_t acked = resume_session_acked(session->carrier);
-    uint32_t owed = session->complete_until - acked;
+    uint32_t owed = session->resumption.complete_until - acked;
     return owed <= write_position(session) - acked ? owed : 0;
 }
 
@@ -39,9 +38,10 @@ static bool needs_resumption(const cuv_yamux *session) {
 }
 
 bool yamux_confirm_last_bytes(cuv_yamux *session) {
-    if (!session->resumes || !session->client || unacked_bytes_of_ended_streams(session) == 0) return false;
-    session->complete_until = resume_session_acked(session->carrier);
-    session->go_away_read = false;
+    bool keeps_bytes = session->config.resumes && session->config.client;
+    if (!keeps_bytes || unacked_bytes_of_ended_streams(session) == 0) return false;
+    session->resumption.complete_until = resume_session_acked(session->carrier);
+    session->leaving = YAMUX_SAID_GO_AWAY;
     yamux_confirm_go_away(session);
     return true;
 }
@@ -49,8 +49,8 @@ bool yamux_confirm_last_bytes(cuv_yamux *session) {
 // Sends a ping, whose pong proves that our FIN has arrived. A resumption ACK cannot prove that: none is sent for a few
 // bytes, and the bytes of a nested session may still be queued in the stream that carries it.
 void yamux_confirm_fin(cuv_yamux *session) {
-    if (session->client || session->over || !outermost_session(session)->resumes) return;
-    session->owes_fin = true;
+    if (session->config.client || session->over || !outermost_session(session)->config.resumes) return;
+    session->resumption.owes_fin = true;
     yamux_ping_with_timeout(session);
 }
 
@@ -72,11 +72,12 @@ void yamux_carrier_was_cut(void *ctx, int error) {
     session->status = error;
 
     // A client also waits without streams, because the node may have sent a SYN that was lost.
-    bool may_miss_syn = session->client && (session->was_used || now - session->heard_ms < RECENT_MS);
+    bool is_recent = now - session->life.sign_ms < session->config.watched_ms + LATE_PING_MS;
+    bool may_miss_syn = session->config.client && (session->resumption.was_used || is_recent);
     if (!may_miss_syn && !needs_resumption(session)) return abort_disconnected_session(session);
 
-    session->is_cut = true;
-    session->cut_ms = (uint32_t)now;
+    session->resumption.is_cut = true;
+    session->resumption.cut_at_ms = (uint32_t)now;
     session->congested = true;
     report_connection_loss(session);
     if (!session->over) yamux_share_silence(session);
@@ -96,24 +97,24 @@ static bool has_open_lanes(const cuv_yamux *session) {
 // up to twice as long while a lane is open. A client that has detected the cut and gives up closes its lanes.
 uint64_t yamux_cut_deadline(const cuv_yamux *session) {
     uint64_t now = cuv_loop_now_ms(session->loop);
-    uint64_t deadline = now - ((uint32_t)now - session->cut_ms) + CUV_YAMUX_CUT_MS;
-    if (now < deadline || session->client || !has_open_lanes(session)) return deadline;
-    return cuv_smaller(now + RECHECK_MS, deadline + CUV_YAMUX_CUT_MS);
+    uint64_t deadline = now - ((uint32_t)now - session->resumption.cut_at_ms) + session->config.cut_timeout_ms;
+    if (now < deadline || session->config.client || !has_open_lanes(session)) return deadline;
+    return cuv_smaller(now + RECHECK_MS, deadline + session->config.cut_timeout_ms);
 }
 
 void yamux_record_complete(cuv_yamux *session) {
     session = outermost_session(session);
-    if (session->resumes && !session->over) session->complete_until = write_position(session);
+    if (session->config.resumes && !session->over) session->resumption.complete_until = write_position(session);
 }
 
 void yamux_record_use(cuv_yamux *session) {
-    outermost_session(session)->used_ms = (uint32_t)cuv_loop_now_ms(session->loop);
+    cuv_liveness_used(&outermost_session(session)->life, session_now_ms(session));
 }
 
 bool yamux_is_unwatched(cuv_yamux *session) {
     session = outermost_session(session);
-    if (!session->resumes || session->client) return false;
-    if ((uint32_t)cuv_loop_now_ms(session->loop) - session->used_ms <= WATCHED_MS) return false;
+    if (!session->config.resumes || session->config.client) return false;
+    if (cuv_liveness_is_watched(&session->life, session->config.watched_ms, session_now_ms(session))) return false;
     if (!has_streams(session)) return true;
     yamux_record_use(session);
     return false;
@@ -121,24 +122,25 @@ bool yamux_is_unwatched(cuv_yamux *session) {
 
 void yamux_record_release(cuv_yamux *session) {
     session = outermost_session(session);
-    if (!session->resumes || session->over) return;
-    if (!session->client) {
+    if (!session->config.resumes || session->over) return;
+    if (!session->config.client) {
         yamux_record_use(session);
-        if (session->is_cut && !needs_resumption(session)) abort_disconnected_session(session);
-    } else if (!session->was_used) {
-        session->was_used = true;
-        yamux_need_timer(session, session->heard_ms + session->ping_interval_ms);
+        if (session->resumption.is_cut && !needs_resumption(session)) abort_disconnected_session(session);
+    } else if (!session->resumption.was_used) {
+        session->resumption.was_used = true;
+        yamux_need_timer(session, session->life.sign_ms + session->config.ping_interval_ms);
     }
 }
 
 bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier) {
-    if (!session->resumes || session->over || cuv_stream_is_closing(session->carrier)) return false;
+    if (!session->config.resumes || session->over || cuv_stream_is_closing(session->carrier)) return false;
     resume_session_replace_carrier(session->carrier, carrier);
-    session->is_cut = false;
+    session->resumption.is_cut = false;
     session->status = 0;
 
     cuv_path_move(session->path);
-    session->acknowledged = 0;
+    session->life.acknowledged = 0;
+    if (!yamux_is_silent(session)) cuv_liveness_heard(&session->life, session_now_ms(session));
 
     // If there is nothing to resend, only the answer to this ping ends the silence.
     yamux_ping_without_timeout(session);
@@ -147,7 +149,7 @@ bool cuv_yamux_resume(cuv_yamux *session, cuv_stream *carrier) {
 
 void cuv_yamux_abort_ahead(cuv_yamux *session) {
     cuv_yamux *below = session->below;
-    if (!below || !below->resumes) return cuv_yamux_abort(session);
+    if (!below || !below->config.resumes) return cuv_yamux_abort(session);
     // The session ends when the peer's RST arrives. Until then, the caller may repeat this call after a reconnect.
     if (!below->over) resume_session_send_discard(below->carrier, cuv_yamux_stream_id(session->carrier));
 }
@@ -158,18 +160,18 @@ void yamux_take_discard(void *ctx, uint32_t id) {
     if (stream) yamux_reset(stream, CUV_E_RESET);
 }
 
-bool cuv_yamux_is_cut(cuv_yamux *session) { return outermost_session(session)->is_cut; }
+bool cuv_yamux_is_cut(cuv_yamux *session) { return outermost_session(session)->resumption.is_cut; }
 
-bool cuv_yamux_is_in_use(const cuv_yamux *session) { return session->was_used || has_streams(session); }
+bool cuv_yamux_is_in_use(const cuv_yamux *session) { return session->resumption.was_used || has_streams(session); }
 
 bool cuv_yamux_is_abandoned(cuv_yamux *session) {
-    if (!session->silent || session->over || has_streams(session)) return false;
+    if (!yamux_is_silent(session) || session->over || has_streams(session)) return false;
     const cuv_yamux *outermost = outermost_session(session);
-    if (!outermost->resumes) return cuv_stream_delivery(outermost->carrier).unacknowledged == 0;
+    if (!outermost->config.resumes) return cuv_stream_delivery(outermost->carrier).unacknowledged == 0;
     return cuv_stream_queued(session->carrier) + unacked_bytes_of_ended_streams(outermost) <= RESUME_QUIET;
 }
 
-bool cuv_yamux_is_new(const cuv_yamux *session) { return session->is_new; }
+bool cuv_yamux_is_new(const cuv_yamux *session) { return session->resumption.is_new; }
 
 bool cuv_yamux_runs_on(cuv_yamux *session, const cuv_yamux *connection) {
     return outermost_session(session) == connection;

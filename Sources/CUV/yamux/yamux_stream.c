@@ -21,7 +21,7 @@ static void detach(yamux_stream *stream) {
     cuv_link_remove(&stream->turn);
     cuv_link_remove(&stream->deadline);
     cuv_queue_clear(session->loop, &stream->queue);
-    if (session->sink == stream) session->sink = NULL;
+    if (session->parser.sink == stream) session->parser.sink = NULL;
 }
 
 static void finish(yamux_stream *stream, int status) {
@@ -50,7 +50,7 @@ void yamux_put_due_syn(yamux_stream *stream) {
 // In a burst, all streams open before the first response fills a buffer. So their number counts, too.
 void yamux_ask_small_window(yamux_stream *stream) {
     cuv_yamux *session = stream->session;
-    if (!(stream->state & YAMUX_SYN_DUE) || !session->peer_serves_late) return;
+    if (!(stream->state & YAMUX_SYN_DUE) || !session->config.peer_serves_late) return;
     if (cuv_memory_has_budget_for(&stream->base, session->alive, CW_YAMUX_INITIAL_WINDOW)) return;
 
     stream->state = (stream->state | YAMUX_SMALL_ASKED) & ~(uint32_t)YAMUX_SYN_DUE;
@@ -124,7 +124,7 @@ void yamux_reset(yamux_stream *stream, int error) {
 static bool is_untaken(const yamux_stream *stream) {
     const cuv_yamux *session = stream->session;
     if (stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) return true;
-    return session->no_more_opens && !session->peer_serves_late && (stream->state & YAMUX_UNACKED);
+    return session->no_more_opens && !session->config.peer_serves_late && (stream->state & YAMUX_UNACKED);
 }
 
 void yamux_refuse_unsent(cuv_yamux *session) {
@@ -181,7 +181,7 @@ static int write_spans(cuv_stream *base, const cuv_span *spans, int count, bool 
     if (stream->burst && stream->queue.count == 0 && cuv_loop_now_ms(base->loop) - stream->sent_ms >= YAMUX_PAUSE_MS)
         stream->burst = 0;
     size_t total = cuv_spans_total(spans, count), now = sendable(stream, total);
-    if (stream->session->max_lanes && lane_must_queue_write(stream, total)) now = 0;
+    if (stream->session->config.max_lanes && lane_must_queue_write(stream, total)) now = 0;
     size_t sent = now ? yamux_send(stream, spans, count, now) : 0;
     if (sent == total || (stream->state & YAMUX_GONE)) return 0;
     int error = enqueue(stream, spans, count, sent);

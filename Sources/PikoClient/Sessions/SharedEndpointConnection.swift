@@ -8,8 +8,6 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     /// How long the connection stays open without streams.
     private static let idleTimeout: TimeAmount = .seconds(50)
     private static let checkInterval: TimeAmount = .seconds(5)
-    private static let pingInterval: TimeAmount = .milliseconds(2800)
-    private static let pingTimeout: TimeAmount = .seconds(2)
     /// How long a silent connection stays open. Resumable sessions move elsewhere much earlier; the long timeout lets
     /// the other sessions survive an outage, as plain TCP would.
     private static let lostTimeout: TimeAmount = .minutes(10)
@@ -42,8 +40,6 @@ final class SharedEndpointConnection: TunnelSessionHandler {
         lastUsed = owner.loop.now
 
         var settings: TunnelSettings = TunnelSettings(isClient: true)
-        settings.pingInterval = Self.pingInterval
-        settings.pingTimeout = Self.pingTimeout
         settings.lostTimeout = owner.pool?.carriesUDP == true ? Self.udpLostTimeout : Self.lostTimeout
         settings.peerServesLate = true
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
@@ -64,7 +60,7 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     func didStall(for silence: TimeAmount) {
         owner.run { owner.machine.connectionStalled(id, now: now) }
         // Only once in a ping timeout, because each stalled session calls this method again.
-        guard now >= lastStall + Self.pingTimeout else { return }
+        guard now >= lastStall + FailoverTiming.pingTimeout else { return }
         lastStall = now
         for session in owner.sessions.values { session.suspect(self, silentFor: silence) }
     }
@@ -91,7 +87,7 @@ final class SharedEndpointConnection: TunnelSessionHandler {
         self.isSilent = isSilent
         guard isSilent else { return }
         lastStall = .distantPast
-        didStall(for: Self.pingInterval + Self.pingTimeout)
+        didStall(for: FailoverTiming.clientPingInterval + FailoverTiming.pingTimeout)
     }
 
     func sessionDidClose(_ session: TunnelSession, error: EngineError?) {

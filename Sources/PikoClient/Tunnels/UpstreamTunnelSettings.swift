@@ -74,7 +74,8 @@ public struct UpstreamTunnelSettings: Sendable {
         session.lostTimeout = lostTimeout
         let idle = min(Self.idlePing * UInt64(tunnels * listeners), Self.longestIdlePing)
         // The interval is short enough to notice a dead server within `lostTimeout`.
-        session.idlePingInterval = max(min(idle, lostTimeout - min(lostTimeout / 2, .seconds(10))), .milliseconds(2800))
+        let longest: TimeAmount = lostTimeout - min(lostTimeout / 2, .seconds(10))
+        session.idlePingInterval = max(min(idle, longest), session.pingInterval)
         return session
     }
 

@@ -100,7 +100,6 @@ final class NodePool {
         var settings = TunnelSettings(isClient: true)
         settings.maxStreams = local.tunnelSettings.maxStreams
         settings.peerServesLate = true
-        settings.pingInterval = .milliseconds(2800)
         settings.lostTimeout = settings.pingInterval + FailoverTiming.maxPeerSilence
         sessionSettings = settings
     }

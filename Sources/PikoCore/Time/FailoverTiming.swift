@@ -27,7 +27,18 @@ public enum FailoverTiming {
     /// What is left of that when gossip reports the peer as unreachable, after 2 s.
     public static let refutationTime: TimeAmount = .seconds(3)
 
+    /// How long a session hears nothing until it pings. A ping shows the other end that its sender is alive, so the
+    /// server usually sends them. A client pings this often for one interval after its last stream, and then rarely.
+    public static let serverPingInterval: TimeAmount = .milliseconds(2400)
+    public static let clientPingInterval: TimeAmount = .milliseconds(2800)
+    public static let pingTimeout: TimeAmount = .seconds(2)
+    /// How long a session that has lost its connection waits for a new one.
+    public static let cutTimeout: TimeAmount = .seconds(10)
+
     public static func assertInequalities() {
+        assert(serverPingInterval < clientPingInterval, "one end's pings are enough")
+        assert(clientPingInterval + pingTimeout <= maxPeerSilence, "both ends notice a dead peer in time")
+        assert(cutTimeout > clientPingInterval + pingTimeout + maxRedialDelay, "a server waits for its client")
         assert(standbyHold >= maxRedialDelay + gossipSpread, "all nodes learn of the primary during the hold")
         assert(stickyWait >= maxRedialDelay + gossipSpread, "a sticky client finds its agent after a redial")
         assert(

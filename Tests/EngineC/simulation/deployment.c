@@ -178,7 +178,7 @@ static cuv_yamux *start_session(cuv_stream *carrier, bool is_client, bool resume
     cuv_yamux_config config = {
         .client = is_client, .lost_timeout_ms = LOST_MS, .idle_ping_interval_ms = IDLE_PING_MS + 5000 * !is_client,
         .peer_serves_late = true, .max_lanes = has_lanes ? MAX_LANES : 0, .resumes = resumes};
-    return cuv_yamux_new(carrier, &config, &events, NULL);
+    return usual_session_new(carrier, &config, &events, NULL);
 }
 
 static cuv_stream *open_stream(cuv_yamux *session) {

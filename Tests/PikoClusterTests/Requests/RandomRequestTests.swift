@@ -43,7 +43,7 @@ extension RequestSimulation {
             let time = simulation.number(6_000...15_000)
             simulation.at(time) { [unowned simulation] in
                 agent.openTunnels.first?.dropPackets(
-                    for: simulation.number(3_000...6_000), noticedAfter: simulation.number(2_000...4_800),
+                    for: simulation.number(3_000...6_000), noticedAfter: simulation.timeUntilSilence(isClient: true),
                     isNodePaused: simulation.oneIn(2))
             }
             SimulatedRequest(.get, to: agent.endpoint, at: time + simulation.number(0...6_000), in: simulation)
@@ -107,7 +107,7 @@ extension RequestSimulation {
                 case 1: partition([index(below: nodes.count)], for: 2_000)
                 default:
                     for tunnel in agents[index(below: agents.count)].openTunnels {
-                        tunnel.dropPackets(for: 3_000, noticedAfter: number(2_000...4_400))
+                        tunnel.dropPackets(for: 3_000, noticedAfter: timeUntilSilence(isClient: false))
                     }
                 }
             }

@@ -119,7 +119,7 @@ final class RequestSimulation {
         partitions.append((now..<now + duration, [index]))
         cluster.freeze(index)
         for tunnel in nodes[index].openTunnels {
-            tunnel.dropPackets(for: duration, noticedAfter: number(2_000...4_800), isNodePaused: true)
+            tunnel.dropPackets(for: duration, noticedAfter: timeUntilSilence(isClient: true), isNodePaused: true)
         }
         after(duration) { [self] in cluster.thaw(index) }
     }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: MIT
 // The shells around an agent's `TunnelPlan` and a node's `TunnelCondition`, and the models of a service and a network.
 
+import CUV
+
 @testable import PikoClient
 @testable import PikoCore
 @testable import PikoDirectory
@@ -215,10 +217,25 @@ final class SimulatedAgent {
     }
 }
 
-final class SimulatedTunnel {
-    /// After this idle time, the engine pings a resumable tunnel before it opens a stream.
-    private static let watchedTime: UInt64 = 2_800
+extension RequestSimulation {
+    /// Runs the engine's liveness machine on a path that fails at a random moment between two pings.
+    func timeUntilSilence(isClient: Bool) -> UInt64 {
+        let interval = (isClient ? FailoverTiming.clientPingInterval : FailoverTiming.serverPingInterval).milliseconds
+        let timing = cuv_liveness_timing(
+            interval_ms: interval, timeout_ms: FailoverTiming.pingTimeout.milliseconds, lost_ms: 60_000, latest_ms: 0,
+            looks_twice: true)
+        var liveness = cuv_liveness()
 
+        while true {
+            let time = cuv_liveness_due_ms(&liveness, timing)
+            let action = cuv_liveness_look(&liveness, timing, cuv_delivery(), time)
+            if action == CUV_LIVENESS_PING { cuv_liveness_asked(&liveness, 0, 0, time) }
+            if action == CUV_LIVENESS_FALL_SILENT { return time - number(0...interval) }
+        }
+    }
+}
+
+final class SimulatedTunnel {
     private unowned let simulation: RequestSimulation
     unowned let agent: SimulatedAgent
     let id: TunnelID
@@ -233,7 +250,7 @@ final class SimulatedTunnel {
     private var lifetime: Range<UInt64>
     private var stalls: [Range<UInt64>] = []
     private var armedAt: Deadline?
-    private var watchedUntil: UInt64
+    private var liveness = cuv_liveness()
     private var awaitingPing: [() -> Void] = []
 
     init(of agent: SimulatedAgent, to node: SimulatedNode, condition: TunnelCondition, isReturning: Bool) {
@@ -247,7 +264,7 @@ final class SimulatedTunnel {
         home = node.index
         latency = simulation.number(1...50)
         lifetime = simulation.now..<UInt64.max
-        watchedUntil = condition.needsFirstPing ? 0 : simulation.now + Self.watchedTime
+        cuv_liveness_used(&liveness, simulation.now + (condition.needsFirstPing ? UInt64(Int32.max) : 0))
         node.tunnels[id] = self
         var identity = FleetAgent(
             id: "\(agent.process?.value ?? 0)", label: .init(name: agent.name, tenant: "acme", address: "192.0.2.1"))
@@ -299,8 +316,10 @@ final class SimulatedTunnel {
 
     /// Returns false if a stream can open now.
     func awaitsAnswer(then resume: @escaping () -> Void) -> Bool {
-        guard simulation.pingsIdleTunnels, simulation.now > watchedUntil, !isInUse else {
-            watchedUntil = simulation.now + Self.watchedTime
+        let watchedTime = UInt32(FailoverTiming.clientPingInterval.milliseconds)
+        guard simulation.pingsIdleTunnels, !cuv_liveness_is_watched(&liveness, watchedTime, simulation.now), !isInUse
+        else {
+            cuv_liveness_used(&liveness, simulation.now)
             return false
         }
         awaitingPing.append(resume)
@@ -309,7 +328,7 @@ final class SimulatedTunnel {
     }
 
     private func pingDidEnd() {
-        watchedUntil = simulation.now + Self.watchedTime
+        cuv_liveness_used(&liveness, simulation.now)
         for resume in exchange(&awaitingPing, with: []) { resume() }
     }
 

@@ -3,6 +3,7 @@
 // timer. Loop thread only.
 #include "path_monitor.h"
 
+#include "cuv_liveness.h"
 #include "cuv_timer.h"
 #include "ws/ws_stream.h"
 
@@ -16,8 +17,6 @@ enum {
     RECORD = 17 * 1024,     // so many bytes on the wire complete at least one TLS record
 };
 
-static const uint64_t NEVER = UINT64_MAX;
-
 struct path_monitor {
     cuv_loop *loop;
     cuv_stream *carrier;
@@ -25,67 +24,45 @@ struct path_monitor {
     void (*on_change)(void *ctx, bool is_stalled);
     void *ctx;
     uint64_t due_ms;         // when the timer fires
-    uint64_t proof_ms;       // when the path was last known to work
+    cuv_liveness life;
     uint64_t polled_ms;      // when the ping was sent, or its pong was last found missing
-    uint64_t expires_ms;     // when the ping times out
-    uint64_t received;       // bytes since proof_ms
-    uint64_t ahead;          // bytes that our uplink must still deliver before a response is due
-    uint64_t delivered;      // TCP acknowledgements of the next hop, as of polled_ms
+    uint64_t received;       // bytes since the last sign of life
     uint32_t pongs;          // the WebSocket's count when the ping was sent
     bool is_shared;          // a yamux session carries the path, and pings it while it is idle
     bool awaits_ack;
-    bool is_pinging;
     bool is_pong_late;
-    bool is_stalled;
+    bool is_stalled;         // as on_change has reported it
 };
 
-static void arm_timer_at(path_monitor *watch, uint64_t at_ms) {
+static cuv_liveness_timing timing_of(const path_monitor *watch) {
+    uint64_t idle_ms = watch->is_shared ? CUV_NEVER_MS : IDLE_MS;
+    return (cuv_liveness_timing){
+        .interval_ms = watch->awaits_ack ? ACK_MS : idle_ms, .timeout_ms = PONG_MS, .lost_ms = CUV_NEVER_MS};
+}
+
+static bool is_pinging(const path_monitor *watch) { return watch->life.state != CUV_PEER_HEARD; }
+
+// No callback reports a pong, so the timer polls for it.
+static void arm_timer(path_monitor *watch) {
     uint64_t now = cuv_loop_now_ms(watch->loop);
-    watch->due_ms = at_ms;
-    if (at_ms == NEVER) cuv_timer_disarm(watch->timer);
-    else cuv_timer_arm(watch->timer, at_ms > now ? at_ms - now : 0);
+    uint64_t poll_ms = watch->life.state == CUV_PEER_SILENT ? STALLED_MS : POLL_MS;
+    watch->due_ms = is_pinging(watch) ? now + poll_ms : cuv_liveness_due_ms(&watch->life, timing_of(watch));
+    cuv_timer_arm(watch->timer, watch->due_ms > now ? watch->due_ms - now : 0);
 }
 
 static void mark_path_alive(path_monitor *watch, uint64_t at_ms) {
-    watch->proof_ms = at_ms;
+    cuv_liveness_heard(&watch->life, at_ms);
     watch->received = 0;
-    watch->is_pinging = false;
     watch->is_pong_late = false;
 }
 
-static uint64_t next_ping_ms(const path_monitor *watch) {
-    if (watch->awaits_ack) return watch->proof_ms + ACK_MS;
-    return watch->is_shared ? NEVER : watch->proof_ms + IDLE_MS;
-}
-
+// The peer must respond to the ping, or to a whole TLS record before it. So no more bytes than that excuse a delay.
 static void send_ping(path_monitor *watch, uint64_t now) {
     cuv_delivery delivery = cuv_stream_delivery(watch->carrier);
     uint64_t backlog = cuv_stream_queued(watch->carrier) + delivery.unacknowledged;
-    watch->delivered = delivery.acknowledged;
-    watch->ahead = backlog < RECORD ? backlog : RECORD;
-
-    watch->is_pinging = true;
+    cuv_liveness_asked(&watch->life, delivery.acknowledged, (uint32_t)cuv_smaller(backlog, RECORD), now);
     watch->polled_ms = now;
-    watch->expires_ms = now + PONG_MS;
     watch->pongs = ws_ping(watch->carrier);
-    arm_timer_at(watch, now + POLL_MS);
-}
-
-// Extends the ping's timeout while TCP acknowledgements show that a slow uplink is still delivering our bytes. It stops
-// extending once the ping or a whole TLS record was delivered, because the peer must respond to either. Later TCP
-// acknowledgements prove nothing: an ingress sends them even if the node behind it is dead.
-static void extend_timeout_on_progress(path_monitor *watch, uint64_t now) {
-    watch->polled_ms = now;
-    watch->is_pong_late = true;
-    if (watch->ahead == 0 || watch->is_stalled) return;
-
-    uint64_t before = watch->delivered;
-    watch->delivered = cuv_stream_delivery(watch->carrier).acknowledged;
-    if (watch->delivered <= before) return;
-
-    uint64_t progress = watch->delivered - before;
-    watch->ahead -= progress < watch->ahead ? progress : watch->ahead;
-    watch->expires_ms = now + PONG_MS;
 }
 
 // The callback comes last, because it may free the monitor.
@@ -98,14 +75,15 @@ static void set_stalled(path_monitor *watch, bool is_stalled) {
 static void on_timer(void *ctx) {
     path_monitor *watch = ctx;
     uint64_t now = cuv_loop_now_ms(watch->loop);
-    if (watch->is_pinging && ws_pong_count(watch->carrier) != watch->pongs) mark_path_alive(watch, watch->polled_ms);
-    if (watch->is_pinging) extend_timeout_on_progress(watch, now);
+    if (is_pinging(watch) && ws_pong_count(watch->carrier) != watch->pongs) mark_path_alive(watch, watch->polled_ms);
+    watch->polled_ms = now;
+    watch->is_pong_late = is_pinging(watch);
 
-    bool is_stalled = watch->is_pinging && now >= watch->expires_ms;
-    if (watch->is_pinging) arm_timer_at(watch, now + (is_stalled ? STALLED_MS : POLL_MS));
-    else if (now >= next_ping_ms(watch)) send_ping(watch, now);
-    else arm_timer_at(watch, next_ping_ms(watch));
-    set_stalled(watch, is_stalled);
+    bool may_deliver = cuv_liveness_awaits_answer(&watch->life) && watch->life.ahead > 0;
+    cuv_delivery delivery = may_deliver ? cuv_stream_delivery(watch->carrier) : (cuv_delivery){0};
+    if (cuv_liveness_look(&watch->life, timing_of(watch), delivery, now) == CUV_LIVENESS_PING) send_ping(watch, now);
+    arm_timer(watch);
+    set_stalled(watch, watch->life.state == CUV_PEER_SILENT);
 }
 
 path_monitor *path_monitor_new(cuv_loop *loop, void (*on_change)(void *ctx, bool is_stalled), void *ctx) {
@@ -131,40 +109,39 @@ void path_monitor_set_carrier(path_monitor *watch, cuv_stream *carrier) {
 
     watch->is_stalled = watch->awaits_ack = watch->is_shared = false;
     mark_path_alive(watch, cuv_loop_now_ms(watch->loop));
-    arm_timer_at(watch, next_ping_ms(watch));
+    arm_timer(watch);
 }
 
 void path_monitor_omit_idle_pings(path_monitor *watch) {
     if (!watch || !watch->carrier) return;
     watch->is_shared = true;
-    if (!watch->is_pinging) arm_timer_at(watch, next_ping_ms(watch));
+    if (!is_pinging(watch)) arm_timer(watch);
 }
 
 void path_monitor_probe_now(path_monitor *watch, uint64_t silent_ms) {
     if (!watch || !watch->carrier || watch->is_stalled) return;
     uint64_t now = cuv_loop_now_ms(watch->loop);
-    if (now - watch->proof_ms > silent_ms && !watch->awaits_ack) watch->proof_ms = now - silent_ms;
+    cuv_liveness *life = &watch->life;
+    if (now - life->sign_ms > silent_ms && !watch->awaits_ack) life->sign_ms = now - silent_ms;
 
-    if (!watch->is_pinging) send_ping(watch, now);
-    watch->ahead = 0;
-    watch->expires_ms = cuv_smaller(watch->expires_ms, now + POLL_MS);
+    if (!is_pinging(watch)) {
+        send_ping(watch, now);
+        arm_timer(watch);
+    }
+    cuv_liveness_asked(life, 0, 0, cuv_smaller(life->since_ms, now + POLL_MS - PONG_MS));
 }
 
 uint64_t path_monitor_silent_ms(const path_monitor *watch) {
     if (!watch || !(watch->awaits_ack || watch->is_pong_late)) return 0;
-    return cuv_loop_now_ms(watch->loop) - watch->proof_ms;
-}
-
-// Traffic can make the next ping due before the timer fires.
-static void rearm_timer_earlier(path_monitor *watch) {
-    if (!watch->is_pinging && next_ping_ms(watch) < watch->due_ms) arm_timer_at(watch, next_ping_ms(watch));
+    return cuv_loop_now_ms(watch->loop) - watch->life.sign_ms;
 }
 
 void path_monitor_record_sent(path_monitor *watch) {
     if (!watch || !watch->carrier || watch->awaits_ack) return;
     watch->awaits_ack = true;
-    if (!watch->is_pinging) mark_path_alive(watch, cuv_loop_now_ms(watch->loop));
-    rearm_timer_earlier(watch);
+    if (is_pinging(watch)) return;
+    mark_path_alive(watch, cuv_loop_now_ms(watch->loop));
+    if (watch->life.sign_ms + ACK_MS < watch->due_ms) arm_timer(watch);
 }
 
 void path_monitor_record_ack(path_monitor *watch, uint64_t unacked) {
