@@ -43,6 +43,13 @@ public final class ResumableConnection {
         return this
     }
 
+    /// Lets the connection start with the window that earlier ones of `endpoint` have needed. Call it once.
+    /// - Parameter openingTime: at the end that dialled, after `watchPath`.
+    public func learn(from endpoint: String, openingTime: TimeAmount = .zero) {
+        guard let stream = connection.stream else { return }
+        cuv_resume_set_endpoint(stream, UInt64(truncatingIfNeeded: endpoint.hashValue), openingTime.milliseconds)
+    }
+
     /// Continues on another open connection, which must not be used afterwards. An old carrier that is still open
     /// ends.
     /// - Parameter isShared: the carrier is one of many streams. Call `watchSize` next, which also reports a backlog.

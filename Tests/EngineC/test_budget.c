@@ -167,11 +167,11 @@ static void a_head_may_be_longer_than_a_small_window(void) {
 }
 
 static void many_sessions_of_one_account_leave_window_growth_to_others(void) {
-    yamux_limit_growth(64 << 20);
+    cuv_limit_growth(64 << 20);
     for (int i = 0; i <= 100; i++) {
-        yamux_growth growth = yamux_growth_new(NULL, 16 << 20, 64 << 20);
-        yamux_growth_set_account(&growth, i < 100 ? 1 : 2);
-        uint32_t taken = yamux_growth_take(&growth, 8 << 20);
+        cuv_growth growth = cuv_growth_new(NULL, NULL, 16 << 20, 64 << 20);
+        cuv_growth_set_account(&growth, i < 100 ? 1 : 2);
+        uint32_t taken = cuv_growth_take(&growth, 8 << 20);
         if (i == 100) CHECK_EQUAL(taken, 8 << 20);
     }
 }

@@ -52,7 +52,7 @@ static size_t on_read(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_
     }
     CHECK(pattern_holds(bytes, count, s->in_seed, s->received));
     s->received += count;
-    const yamux_window *window = &((yamux_stream *)stream)->window;
+    const cuv_window *window = &((yamux_stream *)stream)->window;
     if (window->size > s->window) s->window = window->size;
     if (s->manual) cuv_stream_grant(stream, count);
     if (s->stop_at && s->received >= s->stop_at) cuv_stream_read_stop(stream);
@@ -279,7 +279,7 @@ static void those_that_stand_still_leave_a_window_for_the_next(void) {
     cuv_stream *a, *b;
     pipe_new(loop, 25, 64 << 20, &a, &b);
     world *w = begin(loop, a, b, FAST + 1);
-    yamux_growth *growth = &w->sessions[1]->growth;
+    cuv_growth *growth = &w->sessions[1]->growth;
     growth->left = FAST * (2 * MIB - CW_YAMUX_INITIAL_WINDOW);
     growth->largest = 2 * MIB;
     for (int i = 0; i <= FAST; i++) {

@@ -4,7 +4,7 @@
 
 enum { ID = 1, OTHER = 3, FAST = FIRST, SLOW = FIRST / 8 };
 
-static const yamux_window *window_of(const fixture *f) { return &((const yamux_stream *)f->h[0]->stream)->window; }
+static const cuv_window *window_of(const fixture *f) { return &((const yamux_stream *)f->h[0]->stream)->window; }
 
 static fixture *begin_transfer(void) {
     fixture *f = begin(false);
@@ -37,24 +37,24 @@ static void a_burst_proves_nothing(void) {
 
 static void a_fast_reader_has_a_larger_window_until_it_slows_down(void) {
     fixture *f = begin_transfer();
-    CHECK_EQUAL(transfer(f, FAST, 50), YAMUX_FAST_WINDOW);
+    CHECK_EQUAL(transfer(f, FAST, 50), CUV_FAST_WINDOW);
     CHECK_EQUAL(transfer(f, SLOW, 500), FIRST);
     end(f);
 }
 
 static void messages_of_another_stream_shrink_it_for_a_while(void) {
     fixture *f = begin_transfer();
-    CHECK_EQUAL(transfer(f, FAST, 50), YAMUX_FAST_WINDOW);
+    CHECK_EQUAL(transfer(f, FAST, 50), CUV_FAST_WINDOW);
     feed_zeroes(f, OTHER, 100);
     CHECK_EQUAL(transfer(f, FAST, 50), FIRST);
     advance_time(5000);
-    CHECK_EQUAL(transfer(f, FAST, 50), YAMUX_FAST_WINDOW);
+    CHECK_EQUAL(transfer(f, FAST, 50), CUV_FAST_WINDOW);
     end(f);
 }
 
 static void pressure_shrinks_it(void) {
     fixture *f = begin_transfer();
-    CHECK_EQUAL(transfer(f, FAST, 50), YAMUX_FAST_WINDOW);
+    CHECK_EQUAL(transfer(f, FAST, 50), CUV_FAST_WINDOW);
     cuv_memory_set_limit(4 << 20);
     cuv_buf *others = cuv_buf_take(f->loop, 1 << 20);
     CHECK_EQUAL(transfer(f, FAST, 50), FIRST);

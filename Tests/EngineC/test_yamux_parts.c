@@ -47,17 +47,25 @@ static const cuv_path *path_of(uint64_t recent_ns, uint64_t shortest_ns) {
 #define TRIP(ns) .path = path_of((ns), (ns))
 #define NEW_PATH path_of(0, 1000 * ms)
 
+static void consume(cuv_window *w, const cuv_growth *growth, uint64_t count) {
+    cuv_window_consume(w, growth, count, true, 1, 0);
+}
+
+static uint32_t announce(cuv_window *w, cuv_growth *growth, uint64_t now_ns) {
+    return cuv_window_announce(w, growth, (cuv_window_allowance){.max_size = UINT32_MAX, .may_fill_gaps = true}, now_ns);
+}
+
 // A peer that always fills the window, with a round trip of `trip`, and a reader that takes `rate` bytes per
 // millisecond.
-static void run(yamux_window *w, yamux_growth *growth, uint64_t trip, uint64_t rate, uint64_t since) {
+static void run(cuv_window *w, cuv_growth *growth, uint64_t trip, uint64_t rate, uint64_t since) {
     for (uint64_t now = since; now < since + 5000; now++) {
         // The bytes that the window allows per millisecond: one window per round trip.
         uint64_t flow = w->size / trip < rate ? w->size / trip : rate;
         if (flow > w->open) flow = w->open;
-        CHECK(yamux_window_receive(w, (uint32_t)flow));
-        yamux_window_consume(w, flow);
+        CHECK(cuv_window_receive(w, (uint32_t)flow));
+        consume(w, growth, flow);
         uint32_t open = w->open;
-        uint32_t delta = yamux_window_is_due(w) ? yamux_window_announce(w, growth, (now + 1) * ms, UINT32_MAX) : 0;
+        uint32_t delta = cuv_window_is_due(w, growth) ? announce(w, growth, (now + 1) * ms) : 0;
         CHECK_EQUAL(w->open, open + delta);
         CHECK(w->size == w->open + w->owed && w->size <= growth->largest && w->size >= CW_YAMUX_INITIAL_WINDOW);
     }
@@ -66,15 +74,15 @@ static void run(yamux_window *w, yamux_growth *growth, uint64_t trip, uint64_t r
 static const uint64_t plenty = 1 << 30;
 
 static uint32_t grown(uint64_t trip, uint64_t rate, uint32_t largest, uint64_t left) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = left, TRIP(trip * ms), .largest = largest};
-    yamux_window_init(&w, 0);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = left, TRIP(trip * ms), .largest = largest};
+    cuv_window_init(&w, 0);
     run(&w, &growth, trip, rate, 0);
     CHECK_EQUAL(growth.left, left - (w.size - CW_YAMUX_INITIAL_WINDOW));
     CHECK(growth.taken == left - growth.left && budget.left == plenty - growth.taken);
     uint32_t size = w.size;
-    yamux_window_end(&w, &growth);
+    cuv_window_end(&w, &growth, 0, 0);
     CHECK(growth.left == left && growth.taken == 0 && budget.left == plenty);
     return size;
 }
@@ -90,30 +98,30 @@ static void the_window_meets_the_bandwidth_delay_product(void) {
 // Each stream runs as fast as its window allows, then nothing more is read.
 static void those_that_stand_still_leave_room_for_others(void) {
     enum { STREAMS = 9 };
-    yamux_window w[STREAMS];
-    yamux_budget budget = {.left = 512 << 20};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    cuv_window w[STREAMS];
+    cuv_growth_budget budget = {.left = 512 << 20};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
     for (int i = 0; i < STREAMS; i++) {
-        yamux_window_init(&w[i], 0);
+        cuv_window_init(&w[i], 0);
         run(&w[i], &growth, 50, 1000000, 0);
-        CHECK(yamux_window_receive(&w[i], w[i].open));
+        CHECK(cuv_window_receive(&w[i], w[i].open));
     }
     CHECK_EQUAL(w[0].size, 16 << 20);
     CHECK(w[4].size > 5 << 20);   // 100 MB/s
     CHECK(w[8].size > 1 << 20);
-    for (int i = 0; i < STREAMS; i++) yamux_window_end(&w[i], &growth);
+    for (int i = 0; i < STREAMS; i++) cuv_window_end(&w[i], &growth, 0, 0);
     CHECK(growth.left == 64 << 20 && budget.left == 512 << 20);
 }
 
 static void sessions_share_what_the_process_has(void) {
     enum { SESSIONS = 250 };
-    static yamux_window w[SESSIONS][4];
-    static yamux_growth growth[SESSIONS];
-    yamux_budget budget = {.left = 512 << 20};
+    static cuv_window w[SESSIONS][4];
+    static cuv_growth growth[SESSIONS];
+    cuv_growth_budget budget = {.left = 512 << 20};
     for (int i = 0; i < SESSIONS; i++) {
-        growth[i] = (yamux_growth){.budget = &budget, .left = 64 << 20, TRIP(500 * ms), .largest = 16 << 20};
+        growth[i] = (cuv_growth){.budget = &budget, .left = 64 << 20, TRIP(500 * ms), .largest = 16 << 20};
         for (int k = 0; k < 4; k++) {
-            yamux_window_init(&w[i][k], 0);
+            cuv_window_init(&w[i][k], 0);
             run(&w[i][k], &growth[i], 500, 1000000, 0);
         }
     }
@@ -123,41 +131,41 @@ static void sessions_share_what_the_process_has(void) {
     CHECK_EQUAL(w[9][0].size, 16 << 20);   // after nine that took all they could
     CHECK(growth[15].taken >= 4 << 20);
     for (int i = 0; i < SESSIONS; i++)
-        for (int k = 0; k < 4; k++) yamux_window_end(&w[i][k], &growth[i]);
+        for (int k = 0; k < 4; k++) cuv_window_end(&w[i][k], &growth[i], 0, 0);
     CHECK_EQUAL(budget.left, 512 << 20);
 }
 
 // A near peer whose answers take long because the window fills queues on the way.
 static void full_queues_do_not_widen_the_window(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
     cuv_path_learn(&path, ms);
     for (int i = 0; i < 20; i++) cuv_path_learn(&path, 20 * ms);
-    yamux_window_init(&w, 0);
+    cuv_window_init(&w, 0);
     run(&w, &growth, 20, 1000000, 0);
     CHECK(w.size > 1 << 20 && w.size < 4 << 20);
 }
 
 // An upload at 20 Mbit/s across 50 ms. The buffers of an ingress make pings take 400 ms.
 static void windows_grow_by_the_shortest_round_trip(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(400 * ms), .largest = 16 << 20};
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(400 * ms), .largest = 16 << 20};
     path.shortest_ns = 50 * ms;
-    yamux_window_init(&w, 0);
+    cuv_window_init(&w, 0);
     run(&w, &growth, 50, 2500, 0);
     CHECK(w.size <= 512 << 10);
 }
 
 // 4 MB/s with a round trip of 10 ms, to a peer that answers pings after 5 s.
 static void who_answers_pings_late_has_no_larger_window_for_it(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
     for (int i = 0; i < 100; i++) cuv_path_learn(&path, 5000 * ms);
     CHECK_EQUAL(path.recent_ns, 1000 * ms);
-    yamux_window_init(&w, 0);
+    cuv_window_init(&w, 0);
     run(&w, &growth, 10, 4000, 0);
     CHECK(w.size <= 8 << 20);
     cuv_path_learn(&path, 10 * ms);
@@ -166,10 +174,10 @@ static void who_answers_pings_late_has_no_larger_window_for_it(void) {
 
 // A window that was announced is never taken back; the next updates are smaller than what was read.
 static void a_slow_reader_gives_back_what_its_window_grew_by(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
-    yamux_window_init(&w, 0);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    cuv_window_init(&w, 0);
     run(&w, &growth, 50, 1000000, 0);
     CHECK_EQUAL(w.size, 16 << 20);
     uint64_t now = 5000;
@@ -182,17 +190,17 @@ static void a_slow_reader_gives_back_what_its_window_grew_by(void) {
 
 // From a complete stop: nothing may wait for bytes that will not arrive.
 static void a_reader_that_goes_on_after_a_stop_gets_all(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
-    yamux_window_init(&w, 0);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    cuv_window_init(&w, 0);
     run(&w, &growth, 50, 1000000, 0);
-    CHECK(yamux_window_receive(&w, w.open));
+    CHECK(cuv_window_receive(&w, w.open));
     uint64_t now = 60000 * ms;
     for (int i = 0; i < 4000; i++, now += 1000 * ms) {
-        yamux_window_consume(&w, 64 * 1024);
-        if (yamux_window_is_due(&w)) CHECK(yamux_window_announce(&w, &growth, now, UINT32_MAX) > 0);
-        CHECK(yamux_window_receive(&w, w.open));
+        consume(&w, &growth, 64 * 1024);
+        if (cuv_window_is_due(&w, &growth)) CHECK(announce(&w, &growth, now) > 0);
+        CHECK(cuv_window_receive(&w, w.open));
     }
     CHECK_EQUAL(w.size, CW_YAMUX_INITIAL_WINDOW);
     CHECK(growth.taken == 0 && growth.left == 64 << 20 && budget.left == plenty);
@@ -200,32 +208,30 @@ static void a_reader_that_goes_on_after_a_stop_gets_all(void) {
 
 // A fast connection delivers a whole window at once, slightly later than the shortest measured round trip.
 static void a_window_that_comes_in_one_burst_grows(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
-    yamux_window_init(&w, 0);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    cuv_window_init(&w, 0);
     for (uint64_t now = 1; now <= 7; now++) {
         uint32_t burst = w.open;
-        CHECK(yamux_window_receive(&w, burst));
-        yamux_window_consume(&w, burst);
-        yamux_window_announce(&w, &growth, now * 52 * ms, UINT32_MAX);
+        CHECK(cuv_window_receive(&w, burst));
+        consume(&w, &growth, burst);
+        announce(&w, &growth, now * 52 * ms);
     }
     CHECK_EQUAL(w.size, 16 << 20);
 }
 
 // 1.8 MB/s across 50 ms. Each `period` begins with 50 ms in which the reader consumes nothing.
 static uint32_t size_with_gaps(uint64_t period, bool has_backlog) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
-    yamux_window_init(&w, 0);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, TRIP(50 * ms), .largest = 16 << 20};
+    cuv_window_init(&w, 0);
     for (uint64_t now = 1; now < 10000; now++) {
         if (now % period < 50) continue;
         uint32_t count = now % period == 50 ? 40000 : 1800;
-        CHECK(yamux_window_receive(&w, count));
-        yamux_window_consume(&w, count);
-        yamux_window_time_reader(&w, now, has_backlog);
-        if (yamux_window_is_due(&w)) yamux_window_announce(&w, &growth, now * ms, UINT32_MAX);
+        CHECK(cuv_window_receive(&w, count));
+        if (cuv_window_consume(&w, &growth, count, has_backlog, 1, now)) announce(&w, &growth, now * ms);
     }
     return w.size;
 }
@@ -237,47 +243,47 @@ static void a_reader_that_waits_for_lost_packets_gets_up_to_twice_the_window(voi
 }
 
 static void without_a_round_trip_nothing_grows(void) {
-    yamux_window w;
-    yamux_budget budget = {.left = plenty};
-    yamux_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
-    yamux_window_init(&w, 0);
-    CHECK(yamux_window_receive(&w, CW_YAMUX_INITIAL_WINDOW));
-    CHECK(!yamux_window_receive(&w, 1));
-    yamux_window_consume(&w, CW_YAMUX_INITIAL_WINDOW);
-    yamux_window_consume(&w, 1);   // more than arrived is ignored
-    CHECK_EQUAL(yamux_window_announce(&w, &growth, 1, UINT32_MAX), CW_YAMUX_INITIAL_WINDOW);
+    cuv_window w;
+    cuv_growth_budget budget = {.left = plenty};
+    cuv_growth growth = {.budget = &budget, .left = 64 << 20, .path = NEW_PATH, .largest = 16 << 20};
+    cuv_window_init(&w, 0);
+    CHECK(cuv_window_receive(&w, CW_YAMUX_INITIAL_WINDOW));
+    CHECK(!cuv_window_receive(&w, 1));
+    consume(&w, &growth, CW_YAMUX_INITIAL_WINDOW);
+    consume(&w, &growth, 1);   // more than arrived is ignored
+    CHECK_EQUAL(announce(&w, &growth, 1), CW_YAMUX_INITIAL_WINDOW);
     CHECK(w.size == CW_YAMUX_INITIAL_WINDOW && w.open == w.size);
 }
 
 static void windows_do_not_grow_while_they_hold_more_than_a_lowered_limit(void) {
-    yamux_growth early = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
-    yamux_growth late = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
-    CHECK_EQUAL(yamux_growth_take(&early, 8 << 20), 8 << 20);
-    yamux_limit_growth(4 << 20);
-    CHECK_EQUAL(yamux_growth_take(&late, 1024), 0);
+    cuv_growth early = cuv_growth_new(NEW_PATH, NULL, 16 << 20, 64 << 20);
+    cuv_growth late = cuv_growth_new(NEW_PATH, NULL, 16 << 20, 64 << 20);
+    CHECK_EQUAL(cuv_growth_take(&early, 8 << 20), 8 << 20);
+    cuv_limit_growth(4 << 20);
+    CHECK_EQUAL(cuv_growth_take(&late, 1024), 0);
 
-    yamux_growth_give(&early, 8 << 20);
+    cuv_growth_give(&early, 8 << 20);
     CHECK_EQUAL(late.budget->left, 4 << 20);
-    yamux_limit_growth(512 << 20);
+    cuv_limit_growth(512 << 20);
 }
 
-static uint32_t borrow(yamux_window *window, yamux_growth *growth, uint64_t now_ms) {
-    yamux_window_init(window, now_ms * 1000000);
-    if (!yamux_window_ask_loan(window, growth, 1, now_ms)) return 0;
-    return yamux_window_announce(window, growth, now_ms * 1000000, UINT32_MAX);
+static uint32_t borrow(cuv_window *window, cuv_growth *growth, uint64_t now_ms) {
+    cuv_window_init(window, now_ms * 1000000);
+    if (!cuv_window_ask_loan(window, growth, 1, now_ms)) return 0;
+    return announce(window, growth, now_ms * 1000000);
 }
 
 static void a_remembered_window_is_a_limited_loan(void) {
-    static yamux_window windows[50];
-    yamux_growth growth = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
+    static cuv_window windows[50];
+    cuv_growth growth = cuv_growth_new(NEW_PATH, &(cuv_loans){0}, 16 << 20, 64 << 20);
     cuv_path_learn(&path, 150000000);
-    yamux_growth_remember(&growth, &(yamux_window){.size = 8 << 20}, 2 << 20, 1000);
+    cuv_window_end(&(cuv_window){.size = 8 << 20}, &growth, 2 << 20, 1000);
 
     uint64_t total = 0;
     for (int i = 0; i < 50; i++) total += borrow(&windows[i], &growth, 2000);
     CHECK_EQUAL(windows[0].size, 2 << 20);
     CHECK(total > 7 << 20 && total <= 8 << 20);
-    for (int i = 0; i < 50; i++) yamux_window_end(&windows[i], &growth);
+    for (int i = 0; i < 50; i++) cuv_window_end(&windows[i], &growth, 0, 0);
     CHECK_EQUAL(growth.taken + growth.lent, 0);
 
     CHECK_EQUAL(borrow(windows, &growth, 31000), 0);
@@ -286,18 +292,18 @@ static void a_remembered_window_is_a_limited_loan(void) {
 }
 
 static void idle_loans_and_clients_leave_the_budget_to_tunnels(void) {
-    yamux_budget budget = {.left = 16 << 20, .limit = 16 << 20};
-    yamux_growth tunnel = yamux_growth_new(NEW_PATH, 16 << 20, 64 << 20);
+    cuv_growth_budget budget = {.left = 16 << 20, .limit = 16 << 20};
+    cuv_growth tunnel = cuv_growth_new(NEW_PATH, &(cuv_loans){0}, 16 << 20, 64 << 20);
     tunnel.budget = &budget;
-    yamux_growth client = tunnel;
+    cuv_growth client = tunnel;
     client.is_secondary = true;
 
-    yamux_window idle;
+    cuv_window idle;
     cuv_path_learn(&path, 150000000);
-    yamux_growth_remember(&tunnel, &(yamux_window){.size = 8 << 20}, 8 << 20, 1000);
+    cuv_window_end(&(cuv_window){.size = 8 << 20}, &tunnel, 8 << 20, 1000);
     CHECK_EQUAL(borrow(&idle, &tunnel, 2000), 4 << 20);
-    CHECK_EQUAL(yamux_growth_take(&client, 1 << 20), 0);
-    CHECK_EQUAL(yamux_growth_take(&tunnel, 16 << 20), 4 << 20);
+    CHECK_EQUAL(cuv_growth_take(&client, 1 << 20), 0);
+    CHECK_EQUAL(cuv_growth_take(&tunnel, 16 << 20), 4 << 20);
 }
 
 static uint64_t measure_rate(path_rate *rate, size_t bytes, uint64_t queued_ms) {

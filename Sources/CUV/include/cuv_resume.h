@@ -30,6 +30,10 @@ typedef struct cuv_resume_events {
 cuv_stream *cuv_resume_new(
     cuv_stream *carrier, const cuv_resume_events *events, void *events_ctx, const cuv_owner *owner, void *ctx);
 
+/// Lets a new stream borrow the window that earlier streams of its endpoint have needed, on any loop. `opening_ms`: how
+/// long it took to open. Only the end that dialled knows that; it calls cuv_resume_watch first. Loop thread only.
+void cuv_resume_set_endpoint(cuv_stream *stream, uint64_t hash, uint64_t opening_ms);
+
 /// Continues the stream on another carrier, and ends the old one if it still has one. The stream owns the carrier from
 /// now on. Loop thread only.
 void cuv_resume_continue(cuv_stream *stream, cuv_stream *carrier);

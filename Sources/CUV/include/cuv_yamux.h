@@ -155,6 +155,8 @@ bool cuv_yamux_runs_on(cuv_yamux *session, const cuv_yamux *connection);
 uint32_t cuv_yamux_stream_count(const cuv_yamux *session);
 /// Returns the last measured round trip time in nanoseconds, or 0 before the first measurement. Loop thread only.
 uint64_t cuv_yamux_round_trip(const cuv_yamux *session);
+/// Returns whether a round trip has taken less than a millisecond. Loop thread only.
+bool cuv_yamux_is_near(const cuv_yamux *session);
 /// Sends a ping to measure the round trip, unless one is under way or was just sent. Loop thread only.
 void cuv_yamux_measure(cuv_yamux *session);
 /// Sends a ping whose timeout makes the peer silent, unless one is under way. Loop thread only.

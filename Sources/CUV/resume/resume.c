@@ -6,7 +6,7 @@
 #include <uv.h>
 
 #include "core/loop_uv.h"
-#include "core/stream_core.h"
+#include "core/window.h"
 #include "cuv_timer.h"
 #include "cuv_yamux.h"
 #include "cw_resume.h"
@@ -14,7 +14,6 @@
 #include "resume_closing.h"
 #include "resume_compression.h"
 #include "resume_frames.h"
-#include "yamux/yamux_window.h"
 
 enum {
     ACK_MS = 100,              // an ACK is sent after this time, unless data or a larger window was sent meanwhile
@@ -29,13 +28,19 @@ enum {
     BUSY_MS = 2000,            // a transfer without a byte for this long has ended
 };
 
+// What the earlier streams to or from an endpoint have shown. Any thread.
+typedef struct endpoint_history {
+    cuv_loans loans;
+    _Atomic uint32_t opening_us;   // how long they took to open; it falls at once, and rises slowly
+} endpoint_history;
+
 typedef struct resumable {
     cuv_stream base;           // `carrier` is NULL while the stream waits for a new one, and after its end
     cw_resume end;
     cuv_queue kept;            // the bytes from end.acked on
     uint64_t room;             // maximum number of bytes that were sent and not acknowledged
-    yamux_window window;
-    yamux_growth growth;
+    cuv_window window;
+    cuv_growth growth;
     cuv_path path;             // from end to end
     uint64_t acks;             // the peer's ACK frames so far, including those that only report progress
     uint64_t measured_ns;      // when the last ping was sent
@@ -52,6 +57,7 @@ typedef struct resumable {
     bool was_heard;            // the peer has sent something besides early bytes
     bool was_refused;          // it ended before its tunnel stream was accepted, so nothing has read its bytes
     bool is_large;             // on_large has run, and the stream has not left its carrier yet
+    bool is_distant;           // most of the path lies behind the node
     bool is_held;              // this end has not sent its first ACK on a shared carrier, so the peer sends no data
     bool has_backlog;          // the peer has reported one, or a large transfer was running when the path failed
     bool is_completed;         // see on_completed
@@ -78,13 +84,20 @@ static void report_large_transfer(resumable *r) {
     on_large(r->events_ctx);
 }
 
+// A move costs a round trip to the agent. It gains nothing if the node is near and the agent is far, because no queue
+// builds up in the shared connection then.
+static bool stays_shared(resumable *r) {
+    const cuv_yamux *shared = r->is_distant && r->base.carrier ? cuv_yamux_session(cuv_stream_bottom(&r->base)) : NULL;
+    return shared && cuv_yamux_is_near(shared);
+}
+
 static void detect_large_transfer(resumable *r, size_t count) {
     if (!r->watch) return;
     uint64_t now = cuv_loop_now_ms(r->base.loop);
     r->burst -= cuv_smaller(r->burst, (now - r->burst_ms) * MODEST_RATE);
     r->burst = cuv_smaller(r->burst + count, LARGE_BYTES);
     r->burst_ms = now;
-    if (r->burst == LARGE_BYTES) report_large_transfer(r);
+    if (r->burst == LARGE_BYTES && r->on_large && !stays_shared(r)) report_large_transfer(r);
 }
 
 // Whether a large transfer was running when the path last worked. Older peers do not report their backlog.
@@ -120,7 +133,7 @@ static size_t sendable_bytes(const resumable *r) {
 static void grow_send_room(resumable *r) {
     uint64_t wanted = r->end.limit > r->end.acked ? r->end.limit - r->end.acked : 0;
     if (wanted > LARGEST_WINDOW) wanted = LARGEST_WINDOW;
-    if (wanted > r->room) r->room += yamux_growth_take(&r->growth, wanted - r->room);
+    if (wanted > r->room) r->room += cuv_growth_take(&r->growth, wanted - r->room);
 }
 
 // Sends one batch: an ACK if one is due, data, and the end. Returns false if there was no data.
@@ -280,7 +293,7 @@ static void count_received(resumable *r, uint32_t count) {
     r->window.size += excess;
     r->window.open += excess;
     r->end.allowed += excess;
-    yamux_window_receive(&r->window, count);
+    cuv_window_receive(&r->window, count);
 }
 
 static void deliver(resumable *r, const cw_resume_event *event) {
@@ -525,6 +538,20 @@ void cuv_resume_suspect_path(cuv_stream *stream, uint64_t silent_ms) {
     path_monitor_probe_now(resumable_of(stream)->watch, silent_ms);
 }
 
+void cuv_resume_set_endpoint(cuv_stream *stream, uint64_t hash, uint64_t opening_ms) {
+    // After a collision, two endpoints share their loans, which is harmless.
+    static endpoint_history histories[251];
+    endpoint_history *history = &histories[hash % (sizeof histories / sizeof *histories)];
+    resumable *r = resumable_of(stream);
+    CUV_ASSERT(r->growth.loans == NULL);
+    r->growth.loans = &history->loans;
+    if (!r->watch) return;
+
+    uint64_t before = history->opening_us, sample = cuv_smaller(opening_ms, 200) * 1000;
+    history->opening_us = (uint32_t)(sample < before ? sample : before + (sample - before) / 8);
+    r->is_distant = history->opening_us >= CUV_PATH_FAR_NS / 1000;
+}
+
 void cuv_resume_watch_size(cuv_stream *stream, void (*on_large)(void *ctx)) {
     resumable_of(stream)->on_large = on_large;
 }
@@ -619,16 +646,14 @@ static uint32_t max_window(const cuv_stream *stream) {
 static void grant_window(cuv_stream *stream, size_t bytes) {
     resumable *r = resumable_of(stream);
     if (r->is_over) return;
-    yamux_window_consume(&r->window, bytes);
-    bool is_starved = bytes == 0 && yamux_window_is_small(&r->window);
-    if (!yamux_window_is_half_due(&r->window) && !is_starved) return;
+    if (!cuv_window_grant(&r->window, &r->growth, stream, bytes, 1)) return;
     uint64_t now = cuv_now_ns();
     if (now - r->measured_ns >= MEASURE_NS) {
         r->measured_ns = now;
         resume_send_control_frame(r->base.carrier, CW_RESUME_PING, now);
     }
-    r->window.fast_size = cuv_memory_is_relaxed() ? YAMUX_FAST_WINDOW : 0;
-    r->end.allowed += yamux_window_announce(&r->window, &r->growth, now, max_window(stream));
+    cuv_window_allowance allowance = {.max_size = max_window(stream), .may_be_fast = cuv_memory_is_relaxed()};
+    r->end.allowed += cuv_window_announce(&r->window, &r->growth, allowance, now);
     cuv_memory_record_window_credit(stream, r->window.open);
     send_ack(r);
 }
@@ -648,8 +673,8 @@ static void free_stream(cuv_stream *stream) {
     if (r->is_completed && events->on_completed) events->on_completed(ctx);
     drop_timer(r);
     path_monitor_free(r->watch);
-    yamux_window_end(&r->window, &r->growth);
-    yamux_growth_give(&r->growth, r->room - CW_RESUME_WINDOW);
+    cuv_window_end(&r->window, &r->growth, stream->bytes_read, cuv_loop_now_ms(stream->loop));
+    cuv_growth_give(&r->growth, r->room - CW_RESUME_WINDOW);
     cuv_loop_tally(stream->loop)->resumables -= 1;
     open_count -= 1;
     cuv_object_give(stream->loop, r, sizeof *r);
@@ -688,7 +713,7 @@ bool cuv_resume_compress(cuv_stream *stream, cuv_compressed_sizes *sizes) {
 void cuv_resume_accepted(cuv_stream *stream) {
     if (stream->ops != &resume_ops) return;
     resumable *r = resumable_of(stream);
-    if (yamux_window_is_small(&r->window)) send_ack(r);
+    if (cuv_window_is_small(&r->window)) send_ack(r);
     if (r->leaves && !r->has_told && !r->is_over) send_leave_frame(r);
 }
 
@@ -704,9 +729,10 @@ cuv_stream *cuv_resume_new(
     r->events_ctx = events_ctx;
     cw_resume_init(&r->end);
     r->room = CW_RESUME_WINDOW;
-    yamux_window_init(&r->window, cuv_now_ns());
+    cuv_window_init(&r->window, cuv_now_ns());
     r->path = CUV_NEW_PATH;
-    r->growth = yamux_growth_new(&r->path, LARGEST_WINDOW, 4ULL * LARGEST_WINDOW);
+    r->growth = cuv_growth_new(&r->path, NULL, LARGEST_WINDOW, 4ULL * LARGEST_WINDOW);
+    r->growth.is_eager = true;   // a later update would come after the peer has used up its window
     cuv_loop_tally(loop)->resumables += 1;
     open_count += 1;
     if (!cuv_memory_has_budget_for(&r->base, open_count, CW_RESUME_WINDOW)) {

@@ -79,10 +79,9 @@ static void configure(cuv_yamux *session, cuv_yamux_config config) {
     session->next_id = config.client ? 1 : 2;
     session->own_path = CUV_NEW_PATH;
     session->path = &session->own_path;
-    session->growth = yamux_growth_new(
-        session->path, or_default(config.max_window, DEFAULT_WINDOW),
+    session->growth = cuv_growth_new(
+        session->path, config.lends_no_windows ? NULL : &session->loans, or_default(config.max_window, DEFAULT_WINDOW),
         config.session_window ? config.session_window : DEFAULT_SESSION_WINDOW);
-    session->growth.lends_no_windows = config.lends_no_windows;
 }
 
 static void prepare(cuv_yamux *session) {
@@ -106,7 +105,7 @@ static void take_over(cuv_yamux *session, cuv_stream *carrier) {
     }
     cuv_memory_mark_shared_carrier(carrier);
     session->account = cuv_stream_account(carrier);
-    yamux_growth_set_account(&session->growth, session->account);
+    cuv_growth_set_account(&session->growth, session->account);
     cuv_stream_take_over(carrier, &carrier_owner.base, &carrier_writer, &carrier_reader, session);
     cuv_stream_read_start(carrier);
 }
@@ -225,5 +224,6 @@ void cuv_yamux_abort(cuv_yamux *session) {
 
 uint32_t cuv_yamux_stream_count(const cuv_yamux *session) { return session->alive; }
 uint64_t cuv_yamux_round_trip(const cuv_yamux *session) { return session->path->last_ns; }
+bool cuv_yamux_is_near(const cuv_yamux *session) { return cuv_path_is_near(session->path); }
 cuv_stream *cuv_yamux_carrier(const cuv_yamux *session) { return session->carrier; }
-void cuv_yamux_limit_windows(uint64_t bytes) { yamux_limit_growth(bytes); }
+void cuv_yamux_limit_windows(uint64_t bytes) { cuv_limit_growth(bytes); }

@@ -211,7 +211,7 @@ static size_t deliver_payload(yamux_lane *lane, const uint8_t *bytes, size_t cou
     yamux_stream *stream = yamux_table_find(&session->table, lane->frame.stream);
     if (!stream) return part;
     // Only what has arrived counts against the window: the rest of the frame may come in the tunnel.
-    bool is_allowed = !(stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) && yamux_window_receive(&stream->window, part);
+    bool is_allowed = !(stream->state & (YAMUX_WAITING | YAMUX_SYN_DUE)) && cuv_window_receive(&stream->window, part);
     if (is_allowed) lane_receive_payload(stream, offset, bytes, part);
     else yamux_protocol_error(session);
     return part;

@@ -223,15 +223,8 @@ static void abort_now(cuv_stream *base, int error) {
 static void grant(cuv_stream *base, size_t bytes) {
     yamux_stream *stream = of(base);
     if (stream->state & (YAMUX_GONE | YAMUX_PEER_FIN)) return;
-    yamux_window_consume(&stream->window, bytes);
-    bool has_backlog = base->kept || (base->sink && base->sink->queued > CUV_SMALL_BUFFER);
     cuv_yamux *session = stream->session;
-    uint64_t now_ms = cuv_loop_now_ms(base->loop);
-    bool borrows = yamux_window_count_burst(&stream->window, &session->growth, bytes, now_ms) &&
-                   yamux_window_ask_loan(&stream->window, &session->growth, session->alive, now_ms);
-    yamux_window_time_reader(&stream->window, now_ms, has_backlog);
-    bool is_starved = bytes == 0 && yamux_window_is_small(&stream->window);
-    if (!yamux_window_is_due(&stream->window) && !is_starved && !borrows) return;
+    if (!cuv_window_grant(&stream->window, &session->growth, base, bytes, session->alive)) return;
     yamux_measure(session);
     yamux_due(stream, YAMUX_GRANT_DUE);
 }
@@ -255,10 +248,8 @@ static void release(cuv_stream *base) {
     cuv_link_remove(&stream->all);
     if (session->lanes && base->bytes_written <= LANE_LONG) lanes_record_small_stream(session->lanes, stream->id);
     session->expects_large = base->bytes_read > CW_YAMUX_INITIAL_WINDOW;
-    if (session->expects_large)
-        yamux_growth_remember(&session->growth, &stream->window, base->bytes_read, cuv_loop_now_ms(base->loop));
     // Not earlier: after a stream has left the table, its reader may still have a whole window of bytes to consume.
-    yamux_window_end(&stream->window, &session->growth);
+    cuv_window_end(&stream->window, &session->growth, base->bytes_read, cuv_loop_now_ms(base->loop));
     session->alive -= 1;
     cuv_loop_tally(base->loop)->streams -= 1;
     if (stream->route) cuv_object_give(base->loop, stream->route, sizeof *stream->route);
@@ -292,7 +283,7 @@ yamux_stream *yamux_stream_new(cuv_yamux *session, uint32_t id, const cuv_owner 
     stream->session = session;
     stream->id = id;
     stream->send_window = CW_YAMUX_INITIAL_WINDOW;
-    yamux_window_init(&stream->window, cuv_loop_now_ms(session->loop) * 1000000);
+    cuv_window_init(&stream->window, cuv_loop_now_ms(session->loop) * 1000000);
     if (yamux_table_add(&session->table, stream)) {
         cuv_object_give(session->loop, stream, sizeof *stream);
         return NULL;

@@ -17,6 +17,7 @@ public final class EndpointSession: ConnectionHandler {
         /// The listener that holds the session; nil for a new one.
         let listener: String?
         let earlyBytesAgent: String?
+        let start: Deadline
         var earlyBytesSent: Int = 0
         var heartbeatExpiry: Deadline = .distantPast
     }
@@ -239,7 +240,7 @@ public final class EndpointSession: ConnectionHandler {
 
         attempt = Attempt(
             dial: dial, shared: shared, listener: request.handshake.listener,
-            earlyBytesAgent: request.handshake.agentForEarlyBytes)
+            earlyBytesAgent: request.handshake.agentForEarlyBytes, start: now)
         dial.onHeartbeat = { [weak self] in self?.heartbeatDidArrive() }
         if let earlyBytes { send(earlyBytes: earlyBytes) }
     }
@@ -330,6 +331,7 @@ public final class EndpointSession: ConnectionHandler {
             resumable.onLoss = { [self] _ in transportWasLost() }
             resumable.onClose = { [self] in didClose() }
             resumable.watchPath { [self] in $0 ? transportDidStall() : transportDidRecover() }
+            resumable.learn(from: endpoint, openingTime: now - attempt.start)
             watchTransport(of: attempt)
             resumable.greet()
             complete(with: .success(resumable.connection))

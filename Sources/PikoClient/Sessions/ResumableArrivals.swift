@@ -24,6 +24,7 @@ final class ResumableArrivals {
     private static let pause: TimeAmount = .seconds(10)
 
     private let loop: EventLoop
+    private let endpoint: String
     /// How long a connection waits for its forward.
     var timeout: TimeAmount
     /// The maximum number of connections that wait for longer than `pause`. A waiting database session may hold locks.
@@ -46,8 +47,11 @@ final class ResumableArrivals {
     private let onNew: (Connection, StreamAuditHeader?) -> Void
 
     /// - Parameter onNew: serves a new connection, as UpstreamTunnelsHandler.tunnels(_:didAccept:header:) does.
-    init(on loop: EventLoop, timeout: TimeAmount, limit: Int, onNew: @escaping (Connection, StreamAuditHeader?) -> Void)
-    {
+    init(
+        of endpoint: String, on loop: EventLoop, timeout: TimeAmount, limit: Int,
+        onNew: @escaping (Connection, StreamAuditHeader?) -> Void
+    ) {
+        self.endpoint = endpoint
         self.loop = loop
         self.timeout = timeout
         self.limit = limit
@@ -107,6 +111,7 @@ final class ResumableArrivals {
             stream.abort()
             return nil
         }
+        resumable.learn(from: endpoint)
         entries[id] = Entry(connection: resumable, isFinal: isDraining)
         resumable.onLoss = { [weak self, unowned resumable] _ in
             if let self { wait(for: id) } else { resumable.giveUp(.expired) }

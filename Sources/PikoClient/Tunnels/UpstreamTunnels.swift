@@ -105,9 +105,9 @@ public final class UpstreamTunnels: TunnelSessionHandler {
     private var lastFailure = DialFailure.transport(.timeout)
     private var startedAt: Deadline = .distantPast
     private lazy var resumables = {
-        let arrivals = ResumableArrivals(on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit) {
-            [unowned self] in handler.tunnels(self, didAccept: $0, header: $1)
-        }
+        let arrivals = ResumableArrivals(
+            of: settings.endpointID, on: loop, timeout: settings.resumeTimeout, limit: settings.resumeLimit
+        ) { [unowned self] in handler.tunnels(self, didAccept: $0, header: $1) }
         arrivals.onLimit = { [unowned self] in handler.tunnelsDidReachResumeLimit(self) }
         if settings.service == .network {
             arrivals.onTarget = { [unowned self] in handler.tunnels(self, didReceive: $0) }

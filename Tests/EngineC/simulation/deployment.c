@@ -16,6 +16,7 @@ typedef struct forwarded {
     cuv_stream *at_forward, *at_agent;
     cuv_stream *client;   // until it is joined with at_forward
     size_t early_bytes;
+    uint64_t dialled_at;
     bool has_begun;       // at the agent
 } forwarded;
 
@@ -219,7 +220,12 @@ static size_t read_early_bytes(void *ctx, cuv_stream *stream, const uint8_t *byt
     return count;
 }
 
-static void join_client(void *ctx) { join(((forwarded *)ctx)->client, ((forwarded *)ctx)->at_forward); }
+static void join_client(void *ctx) {
+    forwarded *session = ctx;
+    cuv_resume_set_endpoint(session->at_forward, 0, (network_now() - session->dialled_at) / MS);
+    cuv_resume_greet(session->at_forward);
+    join(session->client, session->at_forward);
+}
 
 static void confirm_session(forwarded *session) {
     if (kind == NEAR_FORWARD) return join_client(session);
@@ -265,7 +271,7 @@ static void open_session(cuv_stream *client) {
     session->at_forward = cuv_resume_new(carrier, &at_forward, session, NULL, NULL);
     cuv_resume_watch(session->at_forward, path_stalled);
     cuv_resume_watch_size(session->at_forward, transfer_grew);
-    cuv_resume_greet(session->at_forward);
+    session->dialled_at = network_now();
     session->client = client;
     cuv_stream_set_reader(client, &reader, session);
     cuv_stream_read_start(client);
@@ -279,6 +285,7 @@ static void agent_takes_session(forwarded *session, cuv_stream *stream) {
 
     session->has_begun = true;
     session->at_agent = cuv_resume_new(stream, &at_agent, session, NULL, NULL);
+    cuv_resume_set_endpoint(session->at_agent, 1, 0);
     join_with_service(session->at_agent);
     cuv_yamux_ack(stream);
     cuv_resume_accepted(session->at_agent);

@@ -4,10 +4,9 @@
 // limit: only half of it is consumed in a round trip, so growth ends there.
 // The peer influences all of this: it decides what it sends, and can answer pings late. So no window and no session can
 // take more than a quarter of what is available. Even after many stalled streams, something is left for the next one.
-#include "yamux_window.h"
+#include "window.h"
 
-#include "core/budget.h"
-#include "core/buf.h"
+#include "budget.h"
 #include "cw_yamux_frame.h"
 
 enum {
@@ -24,63 +23,55 @@ enum {
 enum { PROCESS_WINDOW = 512 << 20 };
 
 /// Shared by all sessions of the process, on all loops.
-static yamux_budget process_budget = {PROCESS_WINDOW, PROCESS_WINDOW};
+static cuv_growth_budget process_budget = {PROCESS_WINDOW, PROCESS_WINDOW};
 
-yamux_growth yamux_growth_new(const cuv_path *path, uint32_t largest, uint64_t left) {
-    return (yamux_growth){.budget = &process_budget, .left = left, .largest = largest, .path = path};
+cuv_growth cuv_growth_new(const cuv_path *path, cuv_loans *loans, uint32_t largest, uint64_t left) {
+    return (cuv_growth){.budget = &process_budget, .left = left, .largest = largest, .path = path, .loans = loans};
 }
 
 // Accounts are hashed to counters. After a collision, two accounts share one limit for window growth, which is
 // harmless.
-void yamux_growth_set_account(yamux_growth *growth, uint64_t account) {
+void cuv_growth_set_account(cuv_growth *growth, uint64_t account) {
     static _Atomic uint64_t taken[1021];
     growth->account_taken = account ? &taken[account % (sizeof taken / sizeof *taken)] : NULL;
 }
 
 // If windows have taken more than the new limit, `left` is negative until they shrink.
-void yamux_limit_growth(uint64_t bytes) {
+void cuv_limit_growth(uint64_t bytes) {
     process_budget.left += bytes - atomic_exchange(&process_budget.limit, bytes);
 }
 
-void yamux_window_init(yamux_window *window, uint64_t now_ns) {
-    *window = (yamux_window){.size = CW_YAMUX_INITIAL_WINDOW, .open = CW_YAMUX_INITIAL_WINDOW, .since_ns = now_ns};
+void cuv_window_init(cuv_window *window, uint64_t now_ns) {
+    *window = (cuv_window){.size = CW_YAMUX_INITIAL_WINDOW, .open = CW_YAMUX_INITIAL_WINDOW, .since_ns = now_ns};
 }
 
-bool yamux_window_receive(yamux_window *window, uint32_t count) {
+bool cuv_window_receive(cuv_window *window, uint32_t count) {
     if (count > window->open) return false;
     window->open -= count;
     return true;
 }
 
-void yamux_window_consume(yamux_window *window, uint64_t count) {
-    CUV_ASSERT(window->open + window->owed <= window->size);
-    uint32_t unread = window->size - window->open - window->owed;
-    window->owed += count < unread ? (uint32_t)count : unread;
-}
-
-void yamux_window_time_reader(yamux_window *window, uint64_t now_ms, bool has_backlog) {
-    uint32_t wait_ms = window->idle_ms ? (uint32_t)now_ms - window->idle_ms : 0;
-    if (wait_ms > window->wait_ms) window->wait_ms = (uint16_t)cuv_smaller(wait_ms, UINT16_MAX);
-    window->idle_ms = has_backlog ? 0 : (uint32_t)now_ms;
-}
-
 // A loan is often less than twice the bandwidth-delay product, so the peer needs its credit back sooner.
-bool yamux_window_is_due(const yamux_window *window) { return window->owed >= window->size / (window->lent ? 4 : 2); }
+static bool has_used_credit(const cuv_window *window, const cuv_growth *growth) {
+    return window->owed >= window->size / (window->lent || growth->is_eager ? 4 : 2);
+}
 
-bool yamux_window_is_small(const yamux_window *window) { return window->size < CW_YAMUX_INITIAL_WINDOW; }
+bool cuv_window_is_due(const cuv_window *window, const cuv_growth *growth) {
+    return window->sharers > 0 || has_used_credit(window, growth);
+}
 
-bool yamux_window_is_half_due(const yamux_window *window) { return window->owed >= window->size / 4; }
+bool cuv_window_is_small(const cuv_window *window) { return window->size < CW_YAMUX_INITIAL_WINDOW; }
 
 // The recent round trip includes the queue that the window itself has filled.
-static uint64_t round_trip_ns(const yamux_growth *growth) {
+static uint64_t round_trip_ns(const cuv_growth *growth) {
     return cuv_smaller(growth->path->recent_ns, growth->path->shortest_ns + BUSY_NS);
 }
 
 // Returns whether more than half a window is consumed per round trip. The products do not overflow, because the time is
 // at most two round trips.
-static bool limits_throughput(const yamux_window *window, const yamux_growth *growth, uint64_t now_ns) {
+static bool limits_throughput(const cuv_window *window, const cuv_growth *growth, uint64_t now_ns) {
     uint64_t taken_ns = now_ns - window->since_ns;
-    if (!yamux_window_is_half_due(window) || taken_ns / 2 >= growth->path->recent_ns) return false;
+    if (window->owed < window->size / 4 || taken_ns / 2 >= growth->path->recent_ns) return false;
     return taken_ns * window->size < 2 * round_trip_ns(growth) * window->owed;
 }
 
@@ -91,19 +82,19 @@ static uint64_t quarter_share_left(uint64_t left, uint64_t taken) {
 }
 
 // However many sessions an account opens, they take at most half of what the other accounts leave.
-static uint64_t account_share(const yamux_growth *growth, uint64_t left) {
+static uint64_t account_share(const cuv_growth *growth, uint64_t left) {
     if (!growth->account_taken) return left;
     uint64_t taken = *growth->account_taken;
     return left > taken ? (left - taken) / 2 : 0;
 }
 
 // An idle stream keeps its credit. So loans and the windows of clients must leave most of the budget to tunnels.
-static uint64_t spare_budget(const yamux_budget *budget) {
+static uint64_t spare_budget(const cuv_growth_budget *budget) {
     int64_t spare = (int64_t)(budget->left - budget->limit / 4 * 3);
     return spare > 0 ? (uint64_t)spare : 0;
 }
 
-uint32_t yamux_growth_take(yamux_growth *growth, uint64_t wanted) {
+uint32_t cuv_growth_take(cuv_growth *growth, uint64_t wanted) {
     if (growth->is_secondary) wanted = cuv_smaller(wanted, spare_budget(growth->budget));
     // A loan to an idle stream must not use up the quarter of its session.
     uint64_t lent = cuv_smaller(growth->lent, growth->taken);
@@ -120,7 +111,7 @@ uint32_t yamux_growth_take(yamux_growth *growth, uint64_t wanted) {
     return (uint32_t)by;
 }
 
-void yamux_growth_give(yamux_growth *growth, uint64_t count) {
+void cuv_growth_give(cuv_growth *growth, uint64_t count) {
     CUV_ASSERT(count <= growth->taken);
     if (count == 0) return;
     if (growth->account_taken) *growth->account_taken -= count;
@@ -131,7 +122,7 @@ void yamux_growth_give(yamux_growth *growth, uint64_t count) {
 
 // A larger window would only fill queues on the path. Full queues make round trips longer, and the window would grow
 // again.
-static uint64_t max_useful_size(const yamux_growth *growth) {
+static uint64_t max_useful_size(const cuv_growth *growth) {
     return cuv_smaller(growth->largest, (growth->path->shortest_ns + CUV_PATH_JITTER_NS) * FASTEST);
 }
 
@@ -139,7 +130,7 @@ static uint64_t max_useful_size(const yamux_growth *growth) {
 // packets, because each loss holds back all later bytes for another round trip. The peer then runs out of credit, which
 // shows as gaps in which the reader waits. After a gap, the window grows in small steps toward four times the product,
 // but at most to twice the size that it would have without this. Returns the next size, or 0.
-static uint64_t size_after_gap(const yamux_window *window, const yamux_growth *growth, uint64_t now_ns) {
+static uint64_t size_after_gap(const cuv_window *window, const cuv_growth *growth, uint64_t now_ns) {
     uint64_t taken_us = (now_ns - window->since_ns) / 1000 + 1;
     uint64_t wait_us = window->wait_ms * 1000ULL;
     bool has_gap = wait_us * window->owed > taken_us * (window->size / 8);
@@ -151,15 +142,15 @@ static uint64_t size_after_gap(const yamux_window *window, const yamux_growth *g
     return cuv_smaller(cuv_smaller(4 * product, window->size + window->size / 4), max_bytes);
 }
 
-bool yamux_window_is_fast(const yamux_window *window, uint64_t now_ns) {
-    return window->fast_size > 0 && cuv_rate_reaches(&window->rate, CUV_RATE_FAST, now_ns / 1000000);
+bool cuv_window_is_fast(const cuv_window *window, uint64_t now_ns) {
+    return cuv_rate_reaches(&window->rate, CUV_RATE_FAST, now_ns / 1000000);
 }
 
 // Doubles the window, up to `max_bytes`. Returns by how much.
-static uint32_t grow_toward(yamux_window *window, yamux_growth *growth, uint64_t max_bytes) {
+static uint32_t grow_toward(cuv_window *window, cuv_growth *growth, uint64_t max_bytes) {
     if (window->size >= max_bytes) return 0;
     uint64_t wanted = cuv_smaller(window->size, max_bytes - window->size);
-    uint32_t by = yamux_growth_take(growth, cuv_smaller(wanted, quarter_share_left(growth->left, window->grown)));
+    uint32_t by = cuv_growth_take(growth, cuv_smaller(wanted, quarter_share_left(growth->left, window->grown)));
     window->grown += by;
     return by;
 }
@@ -169,91 +160,113 @@ static uint32_t grow_toward(yamux_window *window, yamux_growth *growth, uint64_t
 // Credit cannot be taken back, and the reader has not shown yet that it reads. So all loans together are limited, and
 // one stream gets at most half of what is left.
 
-static uint32_t remembered_size(const yamux_growth *growth, uint64_t now_ms) {
-    return (uint32_t)now_ms - growth->remembered_ms < CUV_PATH_MEMORY_MS ? growth->remembered : 0;
+static uint32_t remembered_size(const cuv_loans *loans, uint64_t now_ms) {
+    return loans && (uint32_t)now_ms - loans->remembered_ms < CUV_PATH_MEMORY_MS ? loans->remembered : 0;
 }
 
-void yamux_growth_remember(yamux_growth *growth, const yamux_window *window, uint64_t total, uint64_t now_ms) {
-    uint32_t needed = (uint32_t)cuv_smaller(window->size, total);
-    if (needed <= CW_YAMUX_INITIAL_WINDOW || needed < remembered_size(growth, now_ms)) return;
-    growth->remembered = needed;
-    growth->remembered_ms = (uint32_t)now_ms;
+static void remember(cuv_growth *growth, uint32_t needed, uint64_t now_ms) {
+    if (needed <= CW_YAMUX_INITIAL_WINDOW || !growth->loans || !cuv_path_is_far(growth->path)) return;
+    if (needed < remembered_size(growth->loans, now_ms)) return;
+    growth->loans->remembered = needed;
+    growth->loans->remembered_ms = (uint32_t)now_ms;
 }
 
-bool yamux_window_count_burst(yamux_window *window, const yamux_growth *growth, uint64_t count, uint64_t now_ms) {
-    // In slow start, the pauses are a round trip long.
-    uint32_t wait_ms = window->idle_ms ? (uint32_t)now_ms - window->idle_ms : 0;
-    uint32_t before = wait_ms > 2 * growth->path->shortest_ns / 1000000 ? 0 : window->burst;
-    window->burst = (uint32_t)cuv_smaller(before + count, BURST);
-    return before < BURST && window->burst == BURST;
-}
-
-bool yamux_window_ask_loan(yamux_window *window, const yamux_growth *growth, uint32_t streams, uint64_t now_ms) {
-    bool is_far = cuv_path_is_far(growth->path);
-    if (!is_far || window->lent > 0 || window->size >= remembered_size(growth, now_ms)) return false;
-    if (growth->lends_no_windows || !cuv_memory_is_relaxed()) return false;
+// A new resumable stream has not measured its path yet. Only a far one has left something to remember.
+bool cuv_window_ask_loan(cuv_window *window, const cuv_growth *growth, uint32_t streams, uint64_t now_ms) {
+    if (window->lent > 0 || window->size >= remembered_size(growth->loans, now_ms)) return false;
+    if (growth->path->shortest_ns < CUV_PATH_FAR_NS || !cuv_memory_is_relaxed()) return false;
     window->sharers = (uint8_t)cuv_smaller(streams, 6);
     return true;
 }
 
-static uint32_t lend(yamux_window *window, yamux_growth *growth, uint32_t max_size) {
-    uint64_t size = cuv_smaller(cuv_smaller(growth->remembered, max_size), max_useful_size(growth));
-    uint64_t share = cuv_smaller((MAX_LENT - growth->lent) / 2, MAX_LENT / window->sharers);
+static uint32_t lend(cuv_window *window, cuv_growth *growth, uint32_t max_size) {
+    cuv_loans *loans = growth->loans;
+    uint64_t size = cuv_smaller(cuv_smaller(loans->remembered, max_size), max_useful_size(growth));
+    uint64_t share = cuv_smaller((MAX_LENT - cuv_smaller(loans->lent, MAX_LENT)) / 2, MAX_LENT / window->sharers);
     if (size <= window->size) return 0;
 
     share = cuv_smaller(share, spare_budget(growth->budget));
-    window->lent = yamux_growth_take(growth, cuv_smaller(cuv_smaller(size - window->size, share), growth->left));
+    window->lent = cuv_growth_take(growth, cuv_smaller(cuv_smaller(size - window->size, share), growth->left));
     window->grown += window->lent;
     growth->lent += window->lent;
+    loans->lent += window->lent;
     return window->lent;
 }
 
-static void repay(yamux_window *window, yamux_growth *growth, uint32_t count) {
+static void repay(cuv_window *window, cuv_growth *growth, uint32_t count) {
     count = (uint32_t)cuv_smaller(count, window->lent);
+    if (count == 0) return;
+    CUV_ASSERT(count <= growth->lent && count <= growth->loans->lent);
     window->lent -= count;
     growth->lent -= count;
+    growth->loans->lent -= count;
 }
 
-static uint32_t grow_window(yamux_window *window, yamux_growth *growth, uint64_t now_ns, uint32_t max_size) {
-    uint32_t usual = (uint32_t)cuv_smaller(CW_YAMUX_INITIAL_WINDOW, max_size);
+// Window updates.
+
+bool cuv_window_consume(
+    cuv_window *window, const cuv_growth *growth, uint64_t count, bool has_backlog, uint32_t streams, uint64_t now_ms) {
+    CUV_ASSERT(window->open + window->owed <= window->size);
+    window->owed += (uint32_t)cuv_smaller(count, window->size - window->open - window->owed);
+
+    uint32_t wait_ms = window->idle_ms ? (uint32_t)now_ms - window->idle_ms : 0;
+    if (wait_ms > window->wait_ms) window->wait_ms = (uint16_t)cuv_smaller(wait_ms, UINT16_MAX);
+    window->idle_ms = has_backlog ? 0 : (uint32_t)now_ms;
+
+    // In slow start, the pauses of a large transfer are a round trip long.
+    uint32_t before = wait_ms > 2 * growth->path->shortest_ns / 1000000 ? 0 : window->burst;
+    window->burst = (uint32_t)cuv_smaller(before + count, BURST);
+    if (before < BURST && window->burst == BURST) cuv_window_ask_loan(window, growth, streams, now_ms);
+
+    return cuv_window_is_due(window, growth) || (count == 0 && cuv_window_is_small(window));
+}
+
+static uint32_t grow_window(cuv_window *window, cuv_growth *growth, cuv_window_allowance allowance, uint64_t now_ns) {
+    uint32_t max_size = allowance.max_size, usual = (uint32_t)cuv_smaller(CW_YAMUX_INITIAL_WINDOW, max_size);
     if (window->size < usual) return usual - window->size;
     if (window->sharers > 0 && lend(window, growth, max_size) > 0) return window->lent;
 
-    if (window->size < window->fast_size && yamux_window_is_fast(window, now_ns)) {
+    if (allowance.may_be_fast && window->size < CUV_FAST_WINDOW) {
         window->is_enlarged = true;
-        return grow_toward(window, growth, cuv_smaller(window->fast_size, max_size));
+        return grow_toward(window, growth, cuv_smaller(CUV_FAST_WINDOW, max_size));
     }
     if (limits_throughput(window, growth, now_ns))
         return grow_toward(window, growth, cuv_smaller(max_useful_size(growth), max_size));
+    if (!allowance.may_fill_gaps) return 0;
 
     uint32_t by = grow_toward(window, growth, cuv_smaller(size_after_gap(window, growth, now_ns), max_size));
     window->for_gaps += by;
     return by;
 }
 
-static bool is_too_large(yamux_window *window, const yamux_growth *growth, uint64_t now_ns) {
-    if (window->size <= window->fast_size && yamux_window_is_fast(window, now_ns)) return false;
+static bool is_too_large(cuv_window *window, const cuv_growth *growth, bool is_fast, uint64_t now_ns) {
+    if (is_fast && window->size <= CUV_FAST_WINDOW) return false;
     if (window->size <= max_useful_size(growth)) window->is_enlarged = false;
+    if (window->lent && growth->path->recent_ns == 0) return false;
     return window->is_enlarged || (now_ns - window->since_ns) / SLOW > growth->path->recent_ns;
 }
 
 // Shrinks the window by less than the consumed bytes, so that the peer still sees progress. Returns by how much.
-static uint32_t shrink_window(yamux_window *window, yamux_growth *growth, uint64_t now_ns, uint32_t max_size) {
-    uint64_t by = is_too_large(window, growth, now_ns) ? cuv_smaller(window->owed / 2, window->grown) : 0;
-    if (window->size - by > max_size) by = cuv_smaller(window->owed / 8 * 7, window->size - max_size);
+static uint32_t shrink_window(cuv_window *window, cuv_growth *growth, cuv_window_allowance allowance, uint64_t now_ns) {
+    bool shrinks = is_too_large(window, growth, allowance.may_be_fast, now_ns);
+    uint64_t by = shrinks ? cuv_smaller(window->owed / 2, window->grown) : 0;
+    if (window->size - by > allowance.max_size)
+        by = cuv_smaller(window->owed / 8 * 7, window->size - allowance.max_size);
 
     uint32_t returned = (uint32_t)cuv_smaller(by, window->grown);
     window->grown -= returned;
     window->for_gaps -= (uint32_t)cuv_smaller(returned, window->for_gaps);
-    yamux_growth_give(growth, returned);
+    cuv_growth_give(growth, returned);
     return (uint32_t)by;
 }
 
-uint32_t yamux_window_announce(yamux_window *window, yamux_growth *growth, uint64_t now_ns, uint32_t max_size) {
+uint32_t cuv_window_announce(cuv_window *window, cuv_growth *growth, cuv_window_allowance allowance, uint64_t now_ns) {
     cuv_rate_add(&window->rate, window->owed, now_ns / 1000000);
-    if (yamux_window_is_due(window)) repay(window, growth, window->owed);
-    uint32_t more = grow_window(window, growth, now_ns, max_size);
-    uint32_t less = more ? 0 : shrink_window(window, growth, now_ns, max_size);
+    allowance.may_be_fast &= cuv_window_is_fast(window, now_ns);
+    if (has_used_credit(window, growth)) repay(window, growth, window->owed);
+
+    uint32_t more = grow_window(window, growth, allowance, now_ns);
+    uint32_t less = more ? 0 : shrink_window(window, growth, allowance, now_ns);
     uint32_t delta = window->owed + more - less;
     window->size += more - less;
     window->open += delta;
@@ -264,12 +277,9 @@ uint32_t yamux_window_announce(yamux_window *window, yamux_growth *growth, uint6
     return delta;
 }
 
-void yamux_window_end(yamux_window *window, yamux_growth *growth) {
+void cuv_window_end(cuv_window *window, cuv_growth *growth, uint64_t total, uint64_t now_ms) {
+    remember(growth, (uint32_t)cuv_smaller(window->size, total), now_ms);
     repay(window, growth, window->lent);
-    yamux_growth_give(growth, window->grown);
-    window->grown = 0;
-    window->for_gaps = 0;
-    window->size = CW_YAMUX_INITIAL_WINDOW;
-    window->open = CW_YAMUX_INITIAL_WINDOW;
-    window->owed = 0;
+    cuv_growth_give(growth, window->grown);
+    cuv_window_init(window, 0);
 }
