@@ -2,7 +2,7 @@
 // Implements path.h. Loop thread only.
 #include "path.h"
 
-enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20 };
+enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20, LONG_QUEUE_NS = 20000000, RECURRENCE_MS = 10000 };
 
 // Queues on the path can only lengthen a round trip. So a shorter sample replaces an estimate at once, and a longer
 // one enters a moving average.
@@ -17,6 +17,20 @@ void cuv_path_learn(cuv_path *path, uint64_t nanoseconds) {
     path->last_ns = nanoseconds;
     learn(&path->shortest_ns, nanoseconds, 256);
     learn(&path->recent_ns, nanoseconds > CUV_PATH_JITTER_NS ? nanoseconds - CUV_PATH_JITTER_NS : 1, 8);
+}
+
+void cuv_path_record_answer(cuv_path *path, uint64_t ping_ns, uint64_t now_ns) {
+    cuv_path_learn(path, now_ns - ping_ns);
+    cuv_path_survey *survey = path->survey;
+    if (!survey) return;
+
+    // A window that fits the path queues for one round trip. In slow start it queues for longer, but only once.
+    uint64_t queued_ns = path->last_ns - cuv_smaller(path->shortest_ns, path->last_ns), now_ms = now_ns / 1000000;
+    if (survey->rate.pinged.in_tunnel > 0 && queued_ns > 2ULL * path->shortest_ns + LONG_QUEUE_NS) {
+        if (survey->delayed_ms && now_ms < survey->delayed_ms + RECURRENCE_MS) survey->bloated_ms = now_ms;
+        survey->delayed_ms = now_ms;
+    }
+    path_rate_record_answer(&survey->rate, ping_ns, queued_ns);
 }
 
 void cuv_path_move(cuv_path *path) {
@@ -57,6 +71,11 @@ bool cuv_path_observe(cuv_path *path, const cuv_stream *connection, bool has_bac
 
 bool cuv_path_is_lossy(const cuv_path *path, uint64_t now_ms) {
     return path->survey->lossy_ms && now_ms - path->survey->lossy_ms < CUV_PATH_MEMORY_MS;
+}
+
+bool cuv_path_is_bloated(const cuv_path *path, uint64_t now_ms) {
+    const cuv_path_survey *survey = path->survey;
+    return survey->is_hidden && survey->bloated_ms && now_ms < survey->bloated_ms + CUV_PATH_MEMORY_MS;
 }
 
 // Pacing.

@@ -4,9 +4,9 @@
 // Lanes help in two cases. The path loses packets without being congested. Or the sender is blind, which means that its
 // TCP connection ends at a proxy or an ingress that hides the real path. There, a whole window of each long stream
 // would queue in front of all other frames. But a lane takes round trips to open, and begins with slow start. So short
-// bursts stay in the tunnel, and so does a stream that is alone. A blind sender also leaves there what the path
-// delivers quickly, by its measured rate. Any other stream takes a free lane. If there is none, a long stream waits
-// briefly for a new lane, and then shares one.
+// bursts stay in the tunnel, and so does a stream that is alone, unless pings show that it builds a long queue. A blind
+// sender also leaves there what the path delivers quickly, by its measured rate. Any other stream takes a free lane. If
+// there is none, a long stream waits briefly for a new lane, and then shares one.
 #include "yamux_lanes.h"
 
 enum {
@@ -64,6 +64,7 @@ void lane_record_sent(stream_lane_state *route, size_t count) {
     route->moved = (uint32_t)cuv_smaller(route->moved + count, INT32_MAX);
     if (route->stream->burst >= YAMUX_FRESH) route->active_ms = now;
     if (route->lane && lanes->survey->lossy_ms) lanes->survey->lossy_ms = now;
+    if (route->lane && cuv_path_is_bloated(lanes->session->path, now)) lanes->survey->bloated_ms = now;
     if (lanes->survey->is_hidden) path_rate_record_sent(&lanes->survey->rate, count, !route->lane, cuv_now_ns());
 }
 
@@ -130,14 +131,15 @@ static connection_choice stay_or_rebalance(const yamux_lanes *lanes, stream_lane
     return best && best->load + 1 < route->lane->load ? assign_to_lane(route, best) : LANE;
 }
 
-// Returns how many bytes of a burst one stream of a blind sender may put into the tunnel. Without small streams, the
-// path may be so fast that the receiver's windows are limit enough.
-static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small) {
+// Returns how many bytes of a burst one stream of a blind sender may put into the tunnel. Without small streams or a
+// long queue, the path may be so fast that the receiver's windows are limit enough.
+static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small, bool is_bloated) {
     const cuv_path_survey *survey = lanes->survey;
     uint64_t queue_ms = expects_small ? survey->round_trip_ms / QUEUE_SHARE : QUEUE_MS;
+    if (is_bloated) queue_ms = cuv_smaller(queue_ms, survey->round_trip_ms);
     uint64_t rate = expects_small ? path_rate_sustained(&survey->rate, cuv_now_ns()) : survey->rate.per_second;
     uint64_t share = rate * queue_ms / 1000 / lanes->busy_count;
-    if (!expects_small && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
+    if (!expects_small && !is_bloated && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
     return share > TUNNEL_START ? (uint32_t)cuv_smaller(share, INT32_MAX) : TUNNEL_START;
 }
 
@@ -213,8 +215,10 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
 
     mark_busy(lanes, route, now);
     bool expects_small = expects_small_streams(lanes, stream, now);
-    uint32_t share = tunnel_share(lanes, expects_small);
-    if (lanes->busy_count > 1 || expects_small) return choose_under_contention(lanes, route, pending, share, now);
+    bool is_bloated = cuv_path_is_bloated(stream->session->path, now);
+    uint32_t share = tunnel_share(lanes, expects_small, is_bloated);
+    if (lanes->busy_count > 1 || expects_small || is_bloated)
+        return choose_under_contention(lanes, route, pending, share, now);
     route->waits_ms = 0;
 
     // Transfers often begin together, so a stream that is alone now may not be in a moment. For its first round trip,

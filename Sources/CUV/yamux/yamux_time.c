@@ -83,10 +83,7 @@ static void measured(cuv_yamux *session) {
     session->resumption.owes_fin = false;
     if (session->pings.has_timeout) session->resumption.was_used = session->resumption.is_new = false;
 
-    cuv_path *path = session->path;
-    cuv_path_learn(path, cuv_now_ns() - session->pings.sent_ns);
-    uint64_t queued_ns = path->last_ns - cuv_smaller(path->shortest_ns, path->last_ns);
-    if (path->survey) path_rate_record_answer(&path->survey->rate, session->pings.sent_ns, queued_ns);
+    cuv_path_record_answer(session->path, session->pings.sent_ns, cuv_now_ns());
 }
 
 // An answer can be late: other bytes kept the session alive meanwhile, and another ping was sent after the next idle

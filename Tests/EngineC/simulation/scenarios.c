@@ -171,6 +171,8 @@ static const scenario rows[] = {
 
     {"occasional request, a series of 6 MB, 20 Mbit/s, ingress", busy, {20, 60000, 50000}, INGRESS, SERIES(6000000)},
     {"occasional request, a series of 1 MB, 20 Mbit/s, ingress", busy, {20, 60000, 50000}, INGRESS, SERIES(1000000)},
+    {"occasional request, 2 series of 1 MB, 20 Mbit/s, ingress", busy, {20, 60000, 50000}, INGRESS, 2, .up = 1000000,
+     .every_ms = 4000, .seconds = 60, .is_http = true},
     {"occasional request, 1 upload, 20 Mbit/s, ingress", busy, {20, 60000, 50000}, INGRESS, SERIES(ENDLESS)},
     {"occasional request, a series of 1 MB, 2 Mbit/s, ingress", busy, THIN, INGRESS, SERIES(1000000)},
     {"occasional request, a series of 20 MB, 50 Mbit/s, ingress", busy, {50, 30000, 30000}, INGRESS, SERIES(20000000)},
