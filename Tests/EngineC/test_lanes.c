@@ -97,14 +97,14 @@ static fixture *begin_with_two_waiting(void) {
     upload(f, FIRST);
     pass(f, 200);
     written w = take(f);
-    CHECK(w.payload <= LANE_LONG + YAMUX_FRESH && w.notes[CW_LANE_WANT] == 3 + 1);
+    CHECK(w.payload <= CUV_LONG + CUV_SHORT && w.notes[CW_LANE_WANT] == 3 + 1);
     return f;
 }
 
 static void long_streams_wait_for_a_lane_each_and_short_ones_do_not(void) {
     fixture *f = begin_with_two_waiting();
     tap *first = add_lane(f, 1), *second = add_lane(f, 2);
-    CHECK(sent_on(first) >= FIRST - LANE_LONG && sent_on(second) >= FIRST - LANE_LONG);
+    CHECK(sent_on(first) >= FIRST - CUV_LONG && sent_on(second) >= FIRST - CUV_LONG);
     upload(f, 100);
     CHECK_EQUAL(take(f).payload, 100);
     end(f);

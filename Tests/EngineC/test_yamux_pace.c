@@ -63,7 +63,7 @@ static void a_new_stream_goes_before_a_download(void) {
 static void a_stream_is_short_again_after_a_pause(void) {
     fixture *f = begin(true);
     heard *session = open_one(f);
-    put(session, 2 * YAMUX_FRESH);
+    put(session, 2 * CUV_SHORT);
     download(f);
     ((yamux_stream *)session->stream)->sent_ms -= YAMUX_PAUSE_MS;
     put(session, 100);

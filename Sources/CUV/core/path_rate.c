@@ -2,12 +2,13 @@
 // Implements path_rate.h.
 #include "path_rate.h"
 
+#include "rate.h"
+
 enum {
     RESOLUTION_NS = 1000000,   // added to each time, so that jitter cannot make a path look very fast
     QUEUE_NS = 5000000,        // a shorter delay may come from a busy machine
     PAUSE_NS = 10000000,       // a longer gap between two writes ends a burst
     IDLE_NS = 100000000,       // after this pause, the queue of a burst has usually drained
-    LARGE_BURST = 64 * 1024,
     CEILING_S = 30,
 };
 
@@ -47,7 +48,7 @@ void path_rate_record_answer(path_rate *rate, uint64_t ping_ns, uint64_t queued_
     if (rate->per_second > upper) rate->per_second = upper;
 
     uint64_t ceiling = per_second(sample.burst, queued_ns - QUEUE_NS + RESOLUTION_NS);
-    if (sample.burst < LARGE_BURST || (ping_ns < rate->ceiling_end_ns && ceiling >= rate->ceiling)) return;
+    if (sample.burst < CUV_LARGE || (ping_ns < rate->ceiling_end_ns && ceiling >= rate->ceiling)) return;
     rate->ceiling = ceiling;
     rate->ceiling_end_ns = ping_ns + CEILING_S * 1000000000ull;
 }

@@ -18,9 +18,16 @@ typedef struct cuv_rate {
     uint16_t sustained;
 } cuv_rate;
 
+/// The engine's only answers to "is this transfer large?", in bytes.
+enum {
+    CUV_SHORT = 4096,          ///< up to this, a burst is a message, and overtakes transfers
+    CUV_LONG = 32 * 1024,      ///< beyond this, it is a transfer, which may get a lane
+    CUV_LARGE = 128 * 1024,    ///< it fills the buffers of a path, and is worth a loan or a connection of its own
+    CUV_RATE_PROOF = 2 << 20,  ///< the buffers of its path cannot fake its rate any more
+};
+
 enum {
     CUV_RATE_INTERVAL_MS = 10,
-    CUV_RATE_PROOF = 2 << 20,
     CUV_RATE_BRISK = 16,   ///< for larger reads and writes, which hold memory only briefly
     CUV_RATE_FAST = 64,    ///< for larger windows
 };

@@ -13,14 +13,9 @@ enum {
     FASTEST = 1,            // assumed maximum rate in bytes per nanosecond; one core relays less
     BUSY_NS = 10000000,     // what busy machines add to a round trip without any queue
     SLOW = 8,               // if a quarter or half a window takes this many round trips, it is far too large
+    MAX_LENT = 8 << 20,     // to all windows on a path
+    PROCESS_WINDOW = 512 << 20,
 };
-
-enum {
-    MAX_LENT = 8 << 20,     // to all windows of a session
-    BURST = 64 * 1024,      // so many bytes without a pause are the start of a large transfer
-};
-
-enum { PROCESS_WINDOW = 512 << 20 };
 
 /// Shared by all sessions of the process, on all loops.
 static cuv_growth_budget process_budget = {PROCESS_WINDOW, PROCESS_WINDOW};
@@ -215,8 +210,8 @@ bool cuv_window_consume(
 
     // In slow start, the pauses of a large transfer are a round trip long.
     uint32_t before = wait_ms > 2 * growth->path->shortest_ns / 1000000 ? 0 : window->burst;
-    window->burst = (uint32_t)cuv_smaller(before + count, BURST);
-    if (before < BURST && window->burst == BURST) cuv_window_ask_loan(window, growth, streams, now_ms);
+    window->burst = (uint32_t)cuv_smaller(before + count, CUV_LARGE);
+    if (before < CUV_LARGE && window->burst == CUV_LARGE) cuv_window_ask_loan(window, growth, streams, now_ms);
 
     return cuv_window_is_due(window, growth) || (count == 0 && cuv_window_is_small(window));
 }

@@ -22,9 +22,7 @@ enum {
     MEASURE_NS = 1000000000,   // minimum time between two measurements of the round trip
     LARGEST_WINDOW = 16 << 20,
     MOVING_WINDOW = 16 * 1024, // unacknowledged bytes of a large transfer, while others share its carrier's connection
-    LARGE_BYTES = 128 * 1024,  // a transfer is large when it is this far ahead of ...
-    MODEST_RATE = 8,           // ... so many bytes per millisecond
-    BACKLOG_BYTES = 32 * 1024, // so many bytes that wait for a new carrier are a large transfer, too
+    MODEST_RATE = 8,           // a transfer is large when it is CUV_LARGE ahead of so many bytes per millisecond
     BUSY_MS = 2000,            // a transfer without a byte for this long has ended
 };
 
@@ -95,15 +93,15 @@ static void detect_large_transfer(resumable *r, size_t count) {
     if (!r->watch) return;
     uint64_t now = cuv_loop_now_ms(r->base.loop);
     r->burst -= cuv_smaller(r->burst, (now - r->burst_ms) * MODEST_RATE);
-    r->burst = cuv_smaller(r->burst + count, LARGE_BYTES);
+    r->burst = cuv_smaller(r->burst + count, CUV_LARGE);
     r->burst_ms = now;
-    if (r->burst == LARGE_BYTES && r->on_large && !stays_shared(r)) report_large_transfer(r);
+    if (r->burst == CUV_LARGE && r->on_large && !stays_shared(r)) report_large_transfer(r);
 }
 
 // Whether a large transfer was running when the path last worked. Older peers do not report their backlog.
 static bool was_busy(const resumable *r) {
     uint64_t worked_ms = cuv_loop_now_ms(r->base.loop) - path_monitor_silent_ms(r->watch);
-    return r->burst > LARGE_BYTES - BACKLOG_BYTES && r->burst_ms + BUSY_MS > worked_ms;
+    return r->burst > CUV_LARGE - CUV_LONG && r->burst_ms + BUSY_MS > worked_ms;
 }
 
 static bool has_unconfirmed_early(const resumable *r) { return r->end.early > 0 && !r->was_heard && !r->was_refused; }
@@ -334,7 +332,7 @@ static void handle_reset(resumable *r, uint64_t reason) {
 // On a shared carrier, the peer's first ACK shows whether there is a backlog. It would fill the buffers of an ingress,
 // and all other streams of the connection would wait behind it.
 static void check_backlog(resumable *r) {
-    if (r->has_backlog || r->kept.count >= BACKLOG_BYTES) report_large_transfer(r);
+    if (r->has_backlog || r->kept.count >= CUV_LONG) report_large_transfer(r);
     if (r->is_large) return;
 
     release_hold(r);
@@ -495,7 +493,7 @@ static void continue_on(resumable *r, cuv_stream *carrier, bool is_shared) {
     attach_carrier(r, carrier);
     path_monitor_set_carrier(r->watch, carrier);
     path_monitor_record_sent(r->watch);   // the peer begins each carrier with an ACK
-    if (!r->watch && r->kept.count >= BACKLOG_BYTES) send_ack_with_backlog(r, carrier);
+    if (!r->watch && r->kept.count >= CUV_LONG) send_ack_with_backlog(r, carrier);
     else send_ack(r);
     r->has_told = false;
     if (r->leaves) send_leave_frame(r);

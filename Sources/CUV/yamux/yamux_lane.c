@@ -137,7 +137,7 @@ static void send_data_frame(yamux_lane *lane, yamux_stream *stream) {
     stream->sent_ms = session_now_ms(session);
     lane->used_ms = stream->sent_ms;
     session->carrier->bytes_written += count;   // the traffic of a tunnel includes its lanes
-    stream->burst = (uint32_t)cuv_smaller(stream->burst + count, YAMUX_FRESH);
+    stream->burst = (uint32_t)cuv_smaller(stream->burst + count, CUV_SHORT);
     stream->send_window -= (uint32_t)count;
     lane_record_sent(route, count);
 

@@ -40,7 +40,7 @@ void lanes_record_small_stream(yamux_lanes *lanes, uint32_t id) {
 // A large call begins with a short write, too: its head. So that counts only beside an older transfer. Otherwise a
 // stream shows that it is small when it ends, or when it sends another short message.
 static bool is_small_message(const yamux_lanes *lanes, const yamux_stream *stream, size_t count, uint64_t now) {
-    if (stream->burst > 0 || stream->queue.count > 0 || count > YAMUX_FRESH) return false;
+    if (stream->burst > 0 || stream->queue.count > 0 || count > CUV_SHORT) return false;
     if (stream->route && now - stream->route->active_ms <= LANE_PAUSE_MS) return false;
     if (stream->base.bytes_written > 0) return true;
     if (lanes->busy_count == 0) return false;
@@ -62,7 +62,7 @@ void lane_record_sent(stream_lane_state *route, size_t count) {
     yamux_lanes *lanes = route->stream->session->lanes;
     uint64_t now = session_now_ms(lanes->session);
     route->moved = (uint32_t)cuv_smaller(route->moved + count, INT32_MAX);
-    if (route->stream->burst >= YAMUX_FRESH) route->active_ms = now;
+    if (route->stream->burst >= CUV_SHORT) route->active_ms = now;
     if (route->lane && lanes->survey->lossy_ms) lanes->survey->lossy_ms = now;
     if (route->lane && cuv_path_is_bloated(lanes->session->path, now)) lanes->survey->bloated_ms = now;
     if (lanes->survey->is_hidden) path_rate_record_sent(&lanes->survey->rate, count, !route->lane, cuv_now_ns());
@@ -180,7 +180,7 @@ static connection_choice choose_under_contention(
         return assign_to_lane(route, best);
     }
 
-    bool is_long = route->moved + pending > LANE_LONG;
+    bool is_long = route->moved + pending > CUV_LONG;
     if (!route->waits_ms && (is_long || now - route->began_ms >= SLOW_MS)) {
         route->waits_ms = now;
         cuv_loop_soon(lanes->session->loop, &lanes->review);
@@ -200,7 +200,7 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
     yamux_lanes *lanes = stream->session->lanes;
     stream_lane_state *route = stream->route;
     uint64_t now = session_now_ms(stream->session);
-    bool is_short = stream->burst + pending <= YAMUX_FRESH;
+    bool is_short = stream->burst + pending <= CUV_SHORT;
     if (route) route->allowance = 0;
 
     // A short write stays on the lane while the stream has unacknowledged bytes there. It would not be delivered sooner
@@ -225,13 +225,13 @@ static connection_choice choose_connection(yamux_stream *stream, size_t pending)
     // it sends only its share.
     bool is_new = lanes->survey->is_hidden && now - route->began_ms < lanes->survey->round_trip_ms;
     if (!is_new || route->moved + pending <= share || !lanes_can_open_more(lanes)) return TUNNEL;
-    return allow_in_tunnel_up_to(lanes, route, share > LANE_LONG ? share : LANE_LONG);
+    return allow_in_tunnel_up_to(lanes, route, share > CUV_LONG ? share : CUV_LONG);
 }
 
 bool lane_must_queue_write(yamux_stream *stream, size_t count) {
     cuv_yamux *session = stream->session;
     if (!session->lanes) {
-        if (stream->burst + count <= YAMUX_FRESH || !cuv_path_is_far(session->path)) return false;
+        if (stream->burst + count <= CUV_SHORT || !cuv_path_is_far(session->path)) return false;
         if (!lanes_get_or_create(session)) return false;
     }
     if (is_small_message(session->lanes, stream, count, session_now_ms(session)))

@@ -11,8 +11,7 @@
 #include "yamux_parts.h"
 
 enum {
-    LANE_LONG = 32 * 1024,   // a stream is long after this many bytes without a pause
-    LANE_PAUSE_MS = 1000,    // the length of such a pause
+    LANE_PAUSE_MS = 1000,    // a stream's bytes count as one transfer until such a pause
     LANE_TICK_MS = 20,
     LANE_IDLE_MS = 30000,    // a lane that is unused for this long closes
 };

@@ -246,8 +246,8 @@ static void release(cuv_stream *base) {
     yamux_stream *stream = of(base);
     cuv_yamux *session = stream->session;
     cuv_link_remove(&stream->all);
-    if (session->lanes && base->bytes_written <= LANE_LONG) lanes_record_small_stream(session->lanes, stream->id);
-    session->expects_large = base->bytes_read > CW_YAMUX_INITIAL_WINDOW;
+    if (session->lanes && base->bytes_written <= CUV_LONG) lanes_record_small_stream(session->lanes, stream->id);
+    session->expects_large = base->bytes_read > CUV_LARGE;
     // Not earlier: after a stream has left the table, its reader may still have a whole window of bytes to consume.
     cuv_window_end(&stream->window, &session->growth, base->bytes_read, cuv_loop_now_ms(base->loop));
     session->alive -= 1;
