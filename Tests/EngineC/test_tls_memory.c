@@ -3,7 +3,7 @@
 #include <openssl/crypto.h>
 
 #include "check.h"
-#include "tls/tls_memory.h"
+#include "core/tls_memory.h"
 
 enum { PAGE = 16 * 1024, BUFFERS = 16, MARK = 0x5a };
 

@@ -21,7 +21,7 @@ static void load_tls_settings(CONF *file) {
     sk_CONF_VALUE_free(others);
 }
 
-// Runs after the constructor of Sources/CUV/tls/tls_memory.c, which has a priority.
+// Runs after the constructor of Sources/CUV/core/tls_memory.c, which has a priority.
 __attribute__((constructor)) static void configure(void) {
     OPENSSL_init_crypto(OPENSSL_INIT_NO_LOAD_CONFIG, NULL);
     char *path = CONF_get1_default_config_file();

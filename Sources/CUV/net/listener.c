@@ -9,7 +9,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "core/fd_store.h"
+#include "fd_store.h"
 #include "cuv_unix.h"
 #include "port_reservation.h"
 #include "status.h"

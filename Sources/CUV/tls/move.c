@@ -13,9 +13,9 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "core/pair.h"
 #include "net/tcp.h"
-#include "pair.h"
-#include "tls/tls_stream.h"
+#include "tls_stream.h"
 
 // The saved flags and counters of a stream, and the bytes that it received but its reader did not consume.
 typedef struct stream_state {

@@ -11,10 +11,10 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "loop_uv.h"
+#include "core/loop_uv.h"
+#include "core/tls_memory.h"
 #include "net/tcp.h"
 #include "system/system.h"
-#include "tls/tls_memory.h"
 
 static void ignore_sigpipe(void) {
     struct sigaction now;

@@ -13,10 +13,10 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "core/debug_assert.h"
 #include "cuv_fd_store.h"
-#include "debug_assert.h"
-#include "net/tcp.h"
 #include "system/system.h"
+#include "tcp.h"
 
 #define NAME "piko-listener"
 
