@@ -9,6 +9,7 @@ import Synchronization
 
 extension Log {
     private static let hasReportedNoResumption: Atomic<Bool> = Atomic(false)
+    private static let hasReportedLoss: Atomic<Bool> = Atomic(false)
 
     /// Once for the process. A CDN that removes headers looks the same as Piko 0.9, so there is no advice.
     func reportNoResumption(of endpoint: String, missingHeader: String, level: LogLevel = .warn) {
@@ -33,6 +34,14 @@ extension Log {
             $0.add("error", "connect.congestion_control: the kernel refuses \(name): \(error)")
             $0.add("hint", hint)
         }
+    }
+
+    /// Once for the process. A short queue that overflows looks like loss too, but only now and then.
+    func reportLoss(times: UInt64, congestionControl: String) {
+        guard times >= 5, congestionControl.isEmpty else { return }
+        guard !Self.hasReportedLoss.exchange(true, ordering: .relaxed) else { return }
+        guard ThisMachine.congestionControl?.hasPrefix("bbr") == false else { return }
+        write(.warn, "packet loss slows down transfers") { $0.add("hint", "set connect.congestion_control: bbr") }
     }
 
     func warnOfMSSClamp(to server: ConfiguredURL) {

@@ -27,6 +27,8 @@ public protocol TunnelSessionHandler: AnyObject {
     /// The session, or the one that it runs on, has lost its connection and waits for `resume(on:)`. `error` is nil if
     /// the connection ended without one. `session(_:isSilent:)` follows, unless the session was silent already.
     func session(_ session: TunnelSession, wasCut error: EngineError?)
+    /// For the log only: do not call any method of the session from here.
+    func session(_ session: TunnelSession, didDecide decision: TunnelDecision)
     /// The last call, after all streams have closed. `error` is nil for a clean close.
     func sessionDidClose(_ session: TunnelSession, error: EngineError?)
 }
@@ -40,6 +42,7 @@ extension TunnelSessionHandler {
     public func session(_ session: TunnelSession, lacksLanes count: Int) {}
     public func session(_ session: TunnelSession, laneDidClose error: EngineError?) {}
     public func session(_ session: TunnelSession, wasCut error: EngineError?) {}
+    public func session(_ session: TunnelSession, didDecide decision: TunnelDecision) {}
 }
 
 /// Limits and timeouts of a session. A limit of 0 selects the engine's default.
@@ -263,5 +266,9 @@ nonisolated(unsafe) private let eventTable: UnsafePointer<cuv_yamux_events> = pe
         on_cut: { context, _, status in
             let session = session(context)
             session.handler?.session(session, wasCut: EngineError.unlessZero(status))
+        },
+        on_decision: { context, kind, stream, value in
+            let session = session(context)
+            session.handler?.session(session, didDecide: TunnelDecision(kind, stream: stream, value: value))
         }
     ))

@@ -19,6 +19,7 @@ typedef enum cuv_machine_property {
     CUV_FACT_INSTALLATION_ID,     ///< generated when the operating system was installed
     CUV_FACT_HOST_NAMES,
     CUV_FACT_DEFAULT_INTERFACE,   ///< the interface of the IPv4 default route
+    CUV_FACT_CONGESTION_CONTROL,  ///< TCP's default
     CUV_FACT_BROWSER,             ///< the program that opens a URL, if there is a screen
 } cuv_machine_property;
 

@@ -11,6 +11,15 @@
 /// A yamux session. cuv_yamux_new creates it. It is freed after on_closed.
 typedef struct cuv_yamux cuv_yamux;
 
+/// What a session has concluded, and what `value` of on_decision is then.
+typedef enum cuv_decision {
+    CUV_STREAM_WAITS_FOR_LANE,   ///< the bytes that it has sent in the tunnel
+    CUV_STREAM_TAKES_LANE,       ///< the lane's id
+    CUV_STREAM_BORROWS,          ///< the bytes of the loan
+    CUV_PEER_IS_SILENT,          ///< the milliseconds since it was heard
+    CUV_PATH_LOSES_PACKETS,      ///< how often it has lately done so without a queue, while bytes waited
+} cuv_decision;
+
 /// Callbacks of a session.
 typedef struct cuv_yamux_events {
     /// Called when the peer opened a stream. Set an owner inside this call to accept the stream; otherwise the session
@@ -43,6 +52,8 @@ typedef struct cuv_yamux_events {
     /// cuv_yamux_resume. `error` is 0 if the connection ended without one. on_silence follows, unless the session was
     /// silent already. If the wait is in vain, on_closed gets the same status. May be NULL.
     void (*on_cut)(void *ctx, cuv_yamux *session, int error);
+    /// For the log only: do not call the session inside this call. `stream` is an id, or 0. May be NULL.
+    void (*on_decision)(void *ctx, cuv_decision decision, uint32_t stream, uint64_t value);
 } cuv_yamux_events;
 
 /// The parameters of cuv_yamux_new. The durations that are required come from FailoverTiming.swift.

@@ -92,6 +92,7 @@ void cuv_machine_read_property(cuv_machine_property fact, cuv_item_collector out
     case CUV_FACT_INSTALLATION_ID: add_host_uuid(out); break;
     case CUV_FACT_HOST_NAMES: add_sysctl_value("kern.hostname", out); break;
     case CUV_FACT_DEFAULT_INTERFACE: add_default_interface(out); break;
+    case CUV_FACT_CONGESTION_CONTROL: break;
     case CUV_FACT_BROWSER: add_text(out, "/usr/bin/open"); break;
     }
 }

@@ -94,6 +94,7 @@ void cuv_machine_read_property(cuv_machine_property fact, cuv_item_collector out
         cuv_file_read_prefix("/proc/sys/kernel/hostname", out);
         break;
     case CUV_FACT_DEFAULT_INTERFACE: add_default_interface(out); break;
+    case CUV_FACT_CONGESTION_CONTROL: cuv_file_read_prefix("/proc/sys/net/ipv4/tcp_congestion_control", out); break;
     case CUV_FACT_BROWSER:
         if (is_variable_set("DISPLAY") || is_variable_set("WAYLAND_DISPLAY")) add_text(out, "xdg-open");
         break;

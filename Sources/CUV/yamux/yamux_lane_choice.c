@@ -24,7 +24,9 @@ typedef enum connection_choice { TUNNEL, TUNNEL_BY_ALLOWANCE, HOLD, LANE } conne
 static bool would_lanes_help(yamux_lanes *lanes, uint64_t now) {
     const cuv_yamux *connection = outermost_session(lanes->session);
     if (connection->over) return false;
-    if (!connection->resumption.is_cut) cuv_path_observe(connection->path, connection->carrier, connection->congested);
+    bool is_cut = connection->resumption.is_cut;
+    if (!is_cut && cuv_path_observe(connection->path, connection->carrier, connection->congested))
+        yamux_tell(lanes->session, CUV_PATH_LOSES_PACKETS, 0, lanes->survey->losses);
     lanes->used_ms = now;
     return (lanes->survey->is_hidden || cuv_path_is_lossy(connection->path, now)) && lanes_have_resend_memory(lanes);
 }
@@ -122,6 +124,7 @@ static connection_choice assign_to_lane(stream_lane_state *route, yamux_lane *la
     route->lane = lane;
     route->waits_ms = 0;
     lane->load += 1;
+    yamux_tell(lane->session, CUV_STREAM_TAKES_LANE, route->stream->id, lane->id);
     return LANE;
 }
 
@@ -183,6 +186,7 @@ static connection_choice choose_under_contention(
     bool is_long = route->moved + pending > CUV_LONG;
     if (!route->waits_ms && (is_long || now - route->began_ms >= SLOW_MS)) {
         route->waits_ms = now;
+        yamux_tell(lanes->session, CUV_STREAM_WAITS_FOR_LANE, route->stream->id, route->moved);
         cuv_loop_soon(lanes->session->loop, &lanes->review);
     }
     if (!is_long) return TUNNEL;

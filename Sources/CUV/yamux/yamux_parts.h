@@ -150,4 +150,8 @@ void yamux_oddity(cuv_yamux *session);
 /// Calls on_fault. The user must not call the session inside it.
 void yamux_tell_fault(cuv_yamux *session);
 
+static inline void yamux_tell(const cuv_yamux *session, cuv_decision decision, uint32_t stream, uint64_t value) {
+    if (session->events->on_decision) session->events->on_decision(session->ctx, decision, stream, value);
+}
+
 #endif

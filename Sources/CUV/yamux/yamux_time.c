@@ -243,6 +243,7 @@ void yamux_heard(cuv_yamux *session) {
 static void report_silence(cuv_yamux *session) {
     CUV_ASSERT(yamux_is_silent(session) && session->config.lost_timeout_ms > 0);
     session->probing = false;
+    yamux_tell(session, CUV_PEER_IS_SILENT, 0, session_now_ms(session) - session->life.sign_ms);
     yamux_refuse_unsent(session);
     if (session->events->on_silence) session->events->on_silence(session->ctx, session, true);
     yamux_each_carried(session, yamux_share_silence);

@@ -532,6 +532,12 @@ final class AgentListener: UpstreamTunnelsHandler {
         }
     }
 
+    func tunnels(_ tunnels: UpstreamTunnels, didDecide decision: TunnelDecision) {
+        log.debug(decision, endpoint: configuration.endpointID)
+        guard case .losesPackets(let times) = decision else { return }
+        log.reportLoss(times: times, congestionControl: owner.configuration.connect.congestionControl)
+    }
+
     func tunnelsDidClampSegments(_ tunnels: UpstreamTunnels) {
         log.warnOfMSSClamp(to: owner.configuration.connect.url)
     }

@@ -221,6 +221,8 @@ public protocol UpstreamTunnelsHandler: AnyObject {
     func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels)
     /// A lane could not be dialled, or has broken. For logging only: do not call any method of a tunnel from here.
     func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String)
+    /// For the log only.
+    func tunnels(_ tunnels: UpstreamTunnels, didDecide decision: TunnelDecision)
     /// A tunnel has closed, for any reason; `error` is nil for a clean close. Other calls about its consequences
     /// follow.
     func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?)
@@ -247,6 +249,7 @@ extension UpstreamTunnelsHandler {
     public func tunnels(_ tunnels: UpstreamTunnels, renewalDidFail failure: DialFailure) {}
     public func tunnelsDidMeetFault(_ tunnels: UpstreamTunnels) {}
     public func tunnels(_ tunnels: UpstreamTunnels, laneDidFail reason: String) {}
+    public func tunnels(_ tunnels: UpstreamTunnels, didDecide decision: TunnelDecision) {}
     public func tunnels(_ tunnels: UpstreamTunnels, didClose error: EngineError?) {}
     public func tunnelsDidReachResumeLimit(_ tunnels: UpstreamTunnels) {}
     public func tunnelsDidClampSegments(_ tunnels: UpstreamTunnels) {}

@@ -545,6 +545,10 @@ public final class UpstreamTunnels: TunnelSessionHandler {
 
     public func sessionDidMeetFault(_ session: TunnelSession) { handler.tunnelsDidMeetFault(self) }
 
+    public func session(_ session: TunnelSession, didDecide decision: TunnelDecision) {
+        handler.tunnels(self, didDecide: decision)
+    }
+
     public func session(_ session: TunnelSession, isSilent: Bool) {
         guard let tunnel = tunnel(of: session) else { return }
         if isSilent, settings.service.hasConnections { resumables.tunnelDidFallSilent() }

@@ -342,6 +342,10 @@ final class ServerTunnel: TunnelSessionHandler {
 
     func sessionDidMeetFault(_ session: TunnelSession) { faults.count(.frame) }
 
+    func session(_ session: TunnelSession, didDecide decision: TunnelDecision) {
+        log.debug(decision, endpoint: endpoint)
+    }
+
     func session(_ session: TunnelSession, laneDidClose error: EngineError?) {
         lanes?.release(isBroken: error != nil)
         guard let error else { return }

@@ -135,9 +135,13 @@ extension EndpointGossipAttribute {
     static func marks(announcing tunnels: [UpstreamTable.Tunnel]) -> Set<Self> {
         let conditions = tunnels.map(\.condition)
         let best = conditions.map(\.tier).min() ?? .unhealthy
-        var marks: Set<Self> = best == .healthy ? [] : [.unhealthy]
-        if best != .healthy, best != .unhealthy { marks.insert(.draining) }
-        if best.isStandby { marks.insert(.standby) }
+        var marks: Set<Self> =
+            switch best {
+            case .healthy: []
+            case .onStoppingNode, .stopping: [.unhealthy, .draining]
+            case .standby, .standbyOnStoppingNode, .stoppingStandby: [.unhealthy, .draining, .standby]
+            case .unhealthy: [.unhealthy]
+            }
         if conditions.allSatisfy(\.isStopping) { marks.insert(.stopping) }
         if conditions.contains(where: \.expectsPrimary) { marks.insert(.returning) }
 

@@ -418,6 +418,10 @@ extension Message {
             "The kernel refuses `connect.congestion_control`, so connections use the host's default.",
             fix: "Load its module on the host, for example with `modprobe tcp_bbr`."),
         .warning(
+            "packet loss slows down transfers",
+            "The path to the server loses packets without being full, and TCP takes that for congestion.",
+            fix: "Set `connect.congestion_control: bbr`."),
+        .warning(
             "using smaller TCP segments",
             "The path to the server may drop large packets, so smaller TCP segments are used.",
             fix: "Check the MTU of VPNs and routers."),

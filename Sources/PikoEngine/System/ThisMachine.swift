@@ -46,6 +46,9 @@ public enum ThisMachine {
     /// The interface of the IPv4 default route.
     public static var defaultInterface: String? { machineProperty(CUV_FACT_DEFAULT_INTERFACE).first }
 
+    /// The congestion control that TCP uses by default; nil where a program cannot choose another.
+    public static var congestionControl: String? { machineProperty(CUV_FACT_CONGESTION_CONTROL).first }
+
     /// Whether several loops can share one UDP port for encrypted datagrams.
     public static var canShareUDPPorts: Bool { cuv_udp_can_share() }
 
