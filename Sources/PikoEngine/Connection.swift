@@ -192,6 +192,10 @@ public final class Connection {
     /// Changes while the receiver takes bytes, however slowly. A timeout that would discard bytes must check it.
     package var progress: UInt64 { stream.map { cuv_stream_progress($0) } ?? 0 }
 
+    /// Returns for how long the calls of this method have seen the same `progress`.
+    @discardableResult
+    package func measureStall() -> TimeAmount { .milliseconds(stream.map { UInt64(cuv_stream_stalled_ms($0)) } ?? 0) }
+
     /// Tells the sender that its bytes still move toward their receiver, so that its timeouts begin again.
     package func reportProgress() {
         guard let stream else { return }

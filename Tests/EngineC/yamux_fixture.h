@@ -95,7 +95,7 @@ static inline void on_session_closed(void *ctx, cuv_yamux *session, int status) 
     f->session = NULL;
 }
 static const cuv_yamux_events events = {
-    on_stream, on_go_away, on_served, on_session_closed, on_fault, on_silence, NULL, NULL, NULL};
+    on_stream, on_go_away, on_served, on_session_closed, on_fault, on_silence, NULL, NULL, NULL, NULL};
 
 static inline fixture *begin_with(cuv_yamux_config config) {
     fixture *f = calloc(1, sizeof *f);

@@ -183,12 +183,6 @@ static bool waits_for_reader(const http2_stream *stream) {
     return stream->unread > 0 && !(stream->base.flags & CUV_S_CLOSING);
 }
 
-static void record_progress(http2_stream *stream, uint64_t now) {
-    uint64_t before = stream->progress;
-    stream->progress = cuv_stream_progress(&stream->base);
-    if (stream->progress != before) stream->progress_ms = now;
-}
-
 static void check(void *ctx) {
     cuv_http2 *session = ctx;
     uint64_t now = cuv_loop_now_ms(session->loop);
@@ -199,7 +193,7 @@ static void check(void *ctx) {
         uint64_t most = timeout_of(at);
         if (most == UINT64_MAX) continue;
         waits = true;
-        if ((at->base.flags & CUV_S_CLOSING) && at->body.count > 0) record_progress(at, now);
+        if ((at->base.flags & CUV_S_CLOSING) && at->body.count > 0 && cuv_stream_stalled_ms(&at->base) < most) continue;
         if (now - at->progress_ms < most || waits_for_reader(at)) continue;
         if (has_surplus(at)) {
             http2_stop_peer(at);

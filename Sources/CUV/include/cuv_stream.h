@@ -121,6 +121,8 @@ struct cuv_stream {
     bool manual_grant;     ///< the reader calls cuv_stream_grant itself
     bool dead;             ///< what the carrier still delivers is discarded
     uint32_t tap_label;    ///< for the tap's own use
+    uint32_t progress;     ///< the low bits of cuv_stream_progress, for cuv_stream_stalled_ms
+    uint32_t progress_ms;  ///< when they were first seen; wraps around; 0: never
     cuv_hook hook;         ///< runs the scheduled callbacks
     struct cuv_memory_claim *claim;  ///< its part of the buffer budget, or NULL
     cuv_stream *sink;      ///< the stream to which a flow copies this one, or NULL
@@ -174,6 +176,8 @@ size_t cuv_stream_queued(const cuv_stream *stream);
 /// for one write or one window, so every timeout that discards bytes must check it. It can cost a system call.
 /// Loop thread only.
 uint64_t cuv_stream_progress(const cuv_stream *stream);
+/// Returns for how long the calls of this function have seen the same progress. Loop thread only.
+uint32_t cuv_stream_stalled_ms(cuv_stream *stream);
 /// Tells the sender that its bytes still move toward their receiver, although no window update is due. No effect on
 /// a stream that has no window. Loop thread only.
 void cuv_stream_report_progress(cuv_stream *stream);

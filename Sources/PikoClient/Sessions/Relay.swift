@@ -245,18 +245,13 @@ public final class Relay: ConnectionHandler, FlowHandler {
     /// agent still delivers all bytes: it passes the reset on when the service has acknowledged them.
     private func watchHalfClosedClient(isUpload: Bool) {
         let orphanedAt = first.loop.now + (isUpload ? Self.uploadTimeout : Self.orphanTimeout)
-        var progress: UInt64 = 0
-        var progressAt = first.loop.now
         restTimer = Timer(on: first.loop) { [unowned self] in
             // No flow reports the progress of the last bytes any more.
-            if exchange(&progress, with: second.progress) != progress {
-                progressAt = first.loop.now
-                first.reportProgress()
-            }
+            let pause: TimeAmount = second.measureStall()
+            if pause < Self.halfClosedCheckInterval { first.reportProgress() }
             restTimer?.arm(Self.halfClosedCheckInterval)
 
             guard first.loop.now >= orphanedAt, first.carrier == "tcp" || first.carrier == "tls" else { return }
-            let pause = first.loop.now - progressAt
             let hasWaited = second.unacknowledged?.count == 0 || pause >= Connection.maxServicePause
             guard first.isReset, isHalfClosedByFirst, hasWaited else {
                 return first.setProbeIdle(Self.halfClosedCheckInterval)
@@ -305,14 +300,13 @@ public final class Relay: ConnectionHandler, FlowHandler {
     }
 
     /// A service may pause while it reads a complete job, unless it sends: a client that has left would reset it, too.
-    private func watchRest(for receiver: Connection, pausedFor pause: TimeAmount = .zero) {
-        let before = receiver.progress
+    private func watchRest(for receiver: Connection) {
+        receiver.measureStall()
         restTimer = Timer(on: first.loop) { [unowned self] in
-            guard receiver.progress == before else { return watchRest(for: receiver) }
+            let pause: TimeAmount = receiver.measureStall()
             let hasCompleteJob: Bool = receiver === second && first.hasEnded && !hasUnwantedBytes
-            if hasCompleteJob, pause < Connection.maxServicePause, receiver.claimWaitingSlot() {
-                return watchRest(for: receiver, pausedFor: pause + Self.restTimeout)
-            }
+            let mayPause: Bool = hasCompleteJob && pause < Connection.maxServicePause + Self.restTimeout
+            if pause < Self.restTimeout || (mayPause && receiver.claimWaitingSlot()) { return watchRest(for: receiver) }
             receiver.timeOut()
             fail(.timeout)
         }

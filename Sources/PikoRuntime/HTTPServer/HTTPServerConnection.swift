@@ -27,7 +27,6 @@ package final class HTTPServerConnection: ConnectionHandler {
     package var head: RequestHead { reader.head }
     private var timer: Timer?
     /// That of the connection at the last timeout.
-    private var progress: UInt64 = 0
     /// When the connection began to wait for a head, on the loop's clock; nil while a request is being answered.
     private(set) var idleSince: Deadline?
     private var hasAnswered = false
@@ -79,7 +78,7 @@ package final class HTTPServerConnection: ConnectionHandler {
     private func handleTimeout() {
         // A reset would destroy the end of an answer that the system has not delivered yet.
         guard !isAtRest else { return connection.close() }
-        if connection.queued > 0, exchange(&progress, with: connection.progress) != progress { return armTimer() }
+        if connection.queued > 0, connection.measureStall() < Self.timeout { return armTimer() }
         server.countRefusal(status: 408)
         connection.abort()
     }
