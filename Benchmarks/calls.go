@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The service and the client of bench/call_rows.py, for HTTP/1.1, HTTP/2 without TLS, and unary gRPC.
 // Usage: calls serve PORT | calls ADDRESS PROTOCOL up|down AT-ONCE SIZE...
+// The protocol "close" is HTTP/1.1 with a new connection for each call.
 // For each size, the client prints the median milliseconds until all calls of a batch are complete.
 package main
 
@@ -98,8 +99,9 @@ func batch(client *http.Client, url string, isGRPC bool, up, down, count int) fl
 }
 
 func measure(address, protocol, direction string, count int, sizes []string) {
-	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: count}, Timeout: 2 * time.Minute}
-	if protocol != "HTTP/1.1" {
+	transport := &http.Transport{MaxIdleConnsPerHost: count, DisableKeepAlives: protocol == "close"}
+	client := &http.Client{Transport: transport, Timeout: 2 * time.Minute}
+	if protocol == "HTTP/2" || protocol == "gRPC" {
 		dial := func(network, address string, _ *tls.Config) (net.Conn, error) { return net.Dial(network, address) }
 		client.Transport = &http2.Transport{AllowHTTP: true, DialTLS: dial}
 	}

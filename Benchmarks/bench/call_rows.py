@@ -22,6 +22,8 @@ from .wan_rows import HOME, SERVICE, Row, start_piko
 
 SIZES = {"10 kB": 10_000, "200 kB": 200_000, "1 MB": 1_000_000, "5 MB": 5_000_000, "20 MB": 20_000_000}
 DIRECT, ONE_NODE, CLUSTER, FRP = "direct", "one node", "three nodes, HAProxy", "frp"
+# Each call through a forward is a new session. The link is behind the node, or before it.
+NEAR_FORWARD, DISTANT_FORWARD = "near forward", "distant forward"
 # Each series keeps a link and its processes busy for a part of the time.
 AT_ONCE = 3
 
@@ -41,9 +43,10 @@ class Series:
         return f"{self.round_trip_ms} ms, {self.protocol}, {self.direction}, {self.count} at once, {self.path}"
 
     def limit_ms(self, size: int, direct_ms: float) -> float:
+        opening_ms = self.round_trip_ms * (self.path in (NEAR_FORWARD, DISTANT_FORWARD))
         if size <= SIZES["200 kB"]:
-            return direct_ms + 0.4 * self.round_trip_ms
-        return max(1.2 * direct_ms, direct_ms + self.round_trip_ms)
+            return direct_ms + 0.4 * self.round_trip_ms + opening_ms
+        return max(1.2 * direct_ms, direct_ms + self.round_trip_ms) + opening_ms
 
 
 def start_path(net: Network, series: Series, link: Link) -> str:
@@ -57,6 +60,10 @@ def start_path(net: Network, series: Series, link: Link) -> str:
         tunnels.Tunnel(next(setup for setup in tunnels.setups(at.path) if setup.product == FRP), at)
         return f"{NODE}:{port}"
 
+    if series.path in (NEAR_FORWARD, DISTANT_FORWARD):
+        row = Row("", link, lambda _: {}, [], has_forward=series.path == DISTANT_FORWARD)
+        return f"{HOME}:{start_piko(net, row, has_near_forward=series.path == NEAR_FORWARD)}"
+
     flags = [] if series.protocol == "HTTP/1.1" else ["--upstream-protocol", "h2c"]
     is_cluster = series.path == CLUSTER
     row = Row("", link, lambda _: {}, [], "http", has_ingress=is_cluster, nodes=3 if is_cluster else 1, flags=flags)
@@ -67,8 +74,10 @@ def measure(program: str, series: Series) -> list[float]:
     # A queue of one round trip, so that the overshoot of slow start costs direct calls no packets.
     link = Link(200, series.round_trip_ms, queue_ms=max(50, series.round_trip_ms))
     with network(link) as net:
-        net.stage.start("service", *within(net.site), program, "serve", str(SERVICE))
-        client = [*within(net.node), program, start_path(net, series, link), series.protocol, series.direction]
+        clients, services = (net.site, net.node) if series.path == DISTANT_FORWARD else (net.node, net.site)
+        protocol = "close" if series.path in (NEAR_FORWARD, DISTANT_FORWARD) else series.protocol
+        net.stage.start("service", *within(services), program, "serve", str(SERVICE))
+        client = [*within(clients), program, start_path(net, series, link), protocol, series.direction]
         until(net.stage, "a call", lambda: subprocess.run([*client, "1", "1"], capture_output=True, check=False).stdout)
 
         words = [*client, str(series.count), *map(str, SIZES.values())]
@@ -83,7 +92,9 @@ def figures(plan: Any) -> list[Figure]:
     """PIKO_CALLS is a regular expression that selects series by their titles."""
     paths = [ONE_NODE, CLUSTER] + [FRP] * (FRP in tunnels.rivals())
     axes = itertools.product((20, 150), ("HTTP/1.1", "HTTP/2", "gRPC"), ("up", "down"), (1, 6), paths)
-    chosen = [series for series in itertools.starmap(Series, axes) if re.search(os.environ.get("PIKO_CALLS", ""), series.title)]
+    forwards = itertools.product((20, 150), ["HTTP/1.1"], ("up", "down"), (1, 6), (NEAR_FORWARD, DISTANT_FORWARD))
+    grid = itertools.starmap(Series, itertools.chain(axes, forwards))
+    chosen = [series for series in grid if re.search(os.environ.get("PIKO_CALLS", ""), series.title)]
     direct = list(dict.fromkeys(replace(series, path=DIRECT) for series in chosen))
     everything = direct if plan.yardsticks_only else direct + chosen
 

@@ -41,11 +41,11 @@ class Service:
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with suppress(OSError), client, client.makefile("rb") as reader:
             while line := reader.readline():
-                method, path, _ = line.decode().split()
-                while reader.readline().strip():
-                    pass
-                while method == "POST" and (data := reader.read1(1 << 18)):
+                _, path, _ = line.decode().split()
+                left = int(http.client.parse_headers(reader).get("content-length", 0))
+                while left and (data := reader.read1(min(left, 1 << 18))):
                     self.uploaded += len(data)
+                    left -= len(data)
                 size = int(path[1:])
                 client.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n" % size + BLOCK[:size])
                 for _ in range(1, size // len(BLOCK)):
@@ -146,6 +146,22 @@ def busy(target: Target, count: int = 2, uploads: bool = False, pooled: bool = F
     small, pages, *sizes = together(target.space, *jobs)
     return {"p50": statistics.median(small), "p90": sorted(small)[len(small) * 9 // 10],
             "page": statistics.median(pages), "mbit": sum(sizes) * 8 / seconds / 1e6}
+
+
+def occasional(target: Target, seconds: int = 60) -> Results:
+    """Uploads of 6 MB, one after the other. Beside them, one small request every 4 s."""
+    start = time.monotonic() + 1
+
+    def series() -> None:
+        with closing(target.connect()) as connection:
+            sleep_until(start)
+            while time.monotonic() < start + seconds:
+                connection.request("POST", "/0", (BLOCK * 6)[:6_000_000], {"x-piko-endpoint": ENDPOINT})
+                connection.getresponse().read()
+
+    small, _ = together(target.space, partial(repeat, target, start + 4, start + seconds, "/5", 4), series)
+    mbit = target.service.uploaded * 8 / (time.monotonic() - start) / 1e6
+    return {"p90": sorted(small)[len(small) * 9 // 10], "mbit": mbit}
 
 
 def crowd(target: Target, clients: int, path: str, pause: float, seconds: int = 10) -> Results:

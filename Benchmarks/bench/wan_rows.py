@@ -27,6 +27,7 @@ from .wan_load import (
     busy,
     crowd,
     new_connections,
+    occasional,
 )
 
 HOME = "127.0.0.1"
@@ -103,6 +104,10 @@ GROUPS = {
         Row("2 downloads, 20 Mbit/s link", USUAL, busy, [small(), SPEED]),
         Row("2 uploads, 20 Mbit/s link, HAProxy", USUAL, uploads, [small(), SPEED], has_ingress=True),
     ],
+    "wan-occasional": [
+        Row("a series of uploads of 6 MB, 20 Mbit/s link, 60 ms RTT, HTTP, HAProxy", Link(20, 60, queue_ms=50), occasional,
+            [Quantity("p90", "latency of one request every 4 s, p90", "ms", 2), SPEED], "http", True),
+    ],
     "wan-lan": [
         Row("2 downloads on a LAN, 0.2 ms RTT", LAN, busy, [small(3), SPEED]),
     ],
@@ -150,10 +155,10 @@ def certificate(net: Network) -> tuple[str, str]:
     return cert, key
 
 
-def start_piko(net: Network, row: Row) -> int:
+def start_piko(net: Network, row: Row, has_near_forward: bool = False) -> int:
     """Returns the port for clients."""
     cert, key = certificate(net)
-    secured = ["upstream"] * (not row.has_ingress) + ["proxy"] * row.has_forward
+    secured = ["upstream"] * (not row.has_ingress) + ["proxy"] * (row.has_forward or has_near_forward)
     tls = [word for port in secured for word in (f"--{port}.tls.cert", cert, f"--{port}.tls.key", key)]
     ports = f"ports: [{{addr: '{HOME}:{PUBLIC}', endpoint_id: {ENDPOINT}}}]\n" if row.protocol == "tcp" else "{}"
     # Without a gossip key, nodes cannot relay a lane's dial, so the agent retries until it reaches the right node.
@@ -177,10 +182,10 @@ def start_piko(net: Network, row: Row) -> int:
 
     piko(net.stage, "agent", "agent", row.protocol, ENDPOINT, f"{HOME}:{SERVICE}", *row.flags,
          *connect(INGRESS if row.has_ingress else UPSTREAM), prefix=within(net.node if row.has_forward else net.site))
-    if not row.has_forward:
+    if not row.has_forward and not has_near_forward:
         return PUBLIC if row.protocol == "tcp" else PROXY
     piko(net.stage, "forward", "forward", "tcp", f"{HOME}:{FORWARD}", ENDPOINT, *connect(PROXY),
-         prefix=within(net.site))
+         prefix=within(net.node if has_near_forward else net.site))
     return FORWARD
 
 

@@ -7,6 +7,7 @@ import re
 import signal
 import socket
 import subprocess
+import threading
 import time
 
 import pytest
@@ -26,10 +27,10 @@ BALANCER = "defaults\n mode tcp\n timeout connect 5s\n timeout client 5m\n timeo
 
 
 @pytest.fixture
-def site(piko, tmp_path):
+def site(piko, tmp_path, request):
     network = Network(tmp_path, 0)
     try:
-        yield network.site("far", round_trip_ms=ROUND_TRIP * 1000, mbit=400)
+        yield network.site("far", **getattr(request, "param", {"round_trip_ms": ROUND_TRIP * 1000, "mbit": 400}))
         piko.stop()
     finally:
         network.close()
@@ -47,14 +48,15 @@ def api(conn, head):
 
 
 @contextlib.contextmanager
-def distant_api(piko, site, has_ingress, flags=()):
+def distant_api(piko, site, has_ingress, flags=(), protocol="http", agent_flags=()):
     node, addr = piko.server(*flags, host="0.0.0.0"), f"{Network.HUB}:{free_port()}"
     with site.entered():
         service = Service(api, record=False)
     (piko.directory / "haproxy.cfg").write_text(BALANCER.format(addr, node.upstream))
     ingress = Process(["haproxy", "-db", "-f", piko.directory / "haproxy.cfg"], piko.directory, "haproxy")
     url = f"http://{addr}" if has_ingress else node.upstream_url.replace("0.0.0.0", Network.HUB)
-    agent = piko.agent("http", url, "web", service.addr, "--connect.tunnels", 1, prefix=site.prefix)
+    agent = piko.agent(protocol, url, "web", service.addr, "--connect.tunnels", 1, *agent_flags, prefix=site.prefix)
+    node.distant_agent = agent
     piko.until(agent, lambda: node.listeners("web"))
     with service:
         try:
@@ -87,6 +89,77 @@ def fewest_round_trips(node, up, down, calls=12):
 def test_a_warm_call_behind_an_ingress_takes_few_round_trips(piko, site, up, down, limit):
     with distant_api(piko, site, has_ingress=True) as node:
         assert fewest_round_trips(node, up, down) < limit
+
+
+def seconds_on_a_new_connection(addr, up, down):
+    began = time.monotonic()
+    with Wire(connect(addr, 30), keep=False) as client:
+        client.send(request(up, down))
+        assert client.read_until(b"\r\n\r\n").split()[1] == b"200" and client.read_exact(down) == BODY[:down]
+    return time.monotonic() - began
+
+
+@pytest.mark.insecure
+@pytest.mark.slow
+@pytest.mark.namespaces
+@pytest.mark.parametrize(("up", "down", "limit"), [(5_000_000, 0, 5.5), (0, 5_000_000, 4.5)])
+def test_a_new_session_of_a_forward_borrows_the_window_of_earlier_ones(piko, site, up, down, limit):
+    with distant_api(piko, site, has_ingress=False, protocol="tcp") as node:
+        forward = piko.forward(node.proxy_url.replace("0.0.0.0", "127.0.0.1"), "web")
+        times = [seconds_on_a_new_connection(forward.addr, up, down) for _ in range(10)]
+        forward.stop()
+    assert min(times[5:]) / ROUND_TRIP < limit
+
+
+@pytest.mark.insecure
+@pytest.mark.slow
+@pytest.mark.namespaces
+@pytest.mark.timeout(180)
+@pytest.mark.parametrize("site", [{"round_trip_ms": 60, "mbit": 20}], indirect=True)
+def test_an_occasional_request_does_not_wait_behind_a_series_of_uploads(piko, site):
+    uploads, is_done = [], threading.Event()
+
+    def upload():
+        while not is_done.is_set():
+            uploads.append(seconds_on_a_new_connection(node.proxy, 6_000_000, 0))
+
+    with distant_api(piko, site, has_ingress=True) as node:
+        series = threading.Thread(target=upload)
+        series.start()
+        try:
+            times = sorted(time.sleep(4) or seconds_on_a_new_connection(node.proxy, 0, 5) for _ in range(14))
+        finally:
+            is_done.set()
+            series.join()
+    assert len(uploads) >= 8 and times[-2] < 0.3, times
+
+
+@pytest.mark.insecure
+@pytest.mark.namespaces
+@pytest.mark.parametrize("site", [{"round_trip_ms": 30, "mbit": 100}], indirect=True)
+def test_the_debug_log_shows_loans(piko, site):
+    def decisions():
+        return {line["decision"] for line in node.lines() if line["msg"] == "tunnel decision"}
+
+    with distant_api(piko, site, has_ingress=False, flags=["--log.level", "debug"]) as node:
+        piko.until(node, lambda: seconds_on_a_new_connection(node.proxy, 0, 3_000_000) and "lend a window" in decisions())
+
+
+@pytest.mark.insecure
+@pytest.mark.slow
+@pytest.mark.namespaces
+@pytest.mark.parametrize(
+    ("site", "size", "warnings"),
+    [({"round_trip_ms": 50, "mbit": 100, "loss_percent": 2}, 1_500_000, 1), ({"round_trip_ms": 50, "mbit": 20}, 8_000_000, 0)],
+    indirect=["site"],
+)
+def test_an_agent_names_bbr_once_if_loss_limits_a_transfer(piko, site, size, warnings):
+    subprocess.run([*site.prefix, "sysctl", "-qw", "net.ipv4.tcp_congestion_control=reno"], check=True)
+    with distant_api(piko, site, has_ingress=False) as node:
+        for _ in range(3):
+            seconds_on_a_new_connection(node.proxy, 0, size)
+        hints = [line["hint"] for line in node.distant_agent.lines() if line["msg"] == "packet loss slows down transfers"]
+    assert hints == ["set connect.congestion_control: bbr"] * warnings
 
 
 @pytest.mark.insecure

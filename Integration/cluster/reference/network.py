@@ -31,13 +31,13 @@ class Site:
         self.directory = network.directory / name
         self.link = None
 
-    def connect(self, round_trip_ms, mbit):
+    def connect(self, round_trip_ms, mbit, loss_percent):
         hub = self.network.hub
         self.directory.mkdir()
         self.etc.mkdir(parents=True, exist_ok=True)
         (self.etc / "hosts").write_text(f"127.0.0.1 localhost\n{Namespaces.HUB} {DOMAIN}\n")
         run("ip", "netns", "add", self.namespace)
-        command = [self.network.link_program, self.namespace, hub, round_trip_ms / 2, 0, mbit]
+        command = [self.network.link_program, self.namespace, hub, round_trip_ms / 2, loss_percent, mbit]
         self.link = Process(command, self.directory, "link")
         # The program calls both of its devices "far", and creates that of the hub last.
         rename = ["ip", "-n", hub, "link", "set", "far", "name", self.name]
@@ -150,10 +150,10 @@ class Network(Namespaces):
         finally:
             change("-D")
 
-    def site(self, name, round_trip_ms=ROUND_TRIP_MS, mbit=MBIT_PER_SECOND):
+    def site(self, name, round_trip_ms=ROUND_TRIP_MS, mbit=MBIT_PER_SECOND, loss_percent=0):
         site = Site(self, name)
         self.sites.append(site)
-        site.connect(round_trip_ms, mbit)
+        site.connect(round_trip_ms, mbit, loss_percent)
         return site
 
     def close(self):
