@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: MIT
-// The receive window of a stream of yamux or HTTP/2, or of a resumable stream. It grows with the bandwidth-delay product
-// of the path, and shrinks if its reader is slow. Loop thread only, except for the budget and the loans.
+// The receive window of a stream of yamux or HTTP/2, or of a resumable stream. It grows with the bandwidth-delay
+// product of the path, and shrinks if its reader is slow. Loop thread only, except for the budget and the loans.
 // Invariant: open + (received, not consumed) + owed = size.
 #ifndef CUV_WINDOW_H
 #define CUV_WINDOW_H
@@ -78,8 +78,8 @@ void cuv_window_init(cuv_window *window, uint64_t now_ns);
 /// spec, "Flow Control").
 bool cuv_window_receive(cuv_window *window, uint32_t count);
 
-/// Records that the reader has consumed `count` bytes; 0 means that memory is available again. `has_backlog`: more bytes
-/// have arrived for it. `streams`: those of the session. Returns whether a window update is due.
+/// Records that the reader has consumed `count` bytes; 0 means that memory is available again. `has_backlog`: more
+/// bytes have arrived for it. `streams`: those of the session. Returns whether a window update is due.
 bool cuv_window_consume(
     cuv_window *window, const cuv_growth *growth, uint64_t count, bool has_backlog, uint32_t streams, uint64_t now_ms);
 

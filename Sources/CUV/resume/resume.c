@@ -409,6 +409,7 @@ static size_t carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes,
 // Carriers.
 
 static void handle_carrier_loss(resumable *r, int error, bool was_accepted) {
+    CUV_ASSERT(r->base.carrier && !r->is_over);
     r->has_backlog = was_busy(r);
     r->base.carrier = NULL;
     path_monitor_set_carrier(r->watch, NULL);
@@ -455,6 +456,7 @@ static const cuv_writer carrier_writer = {.on_drain = carrier_drained, .on_broke
 static const cuv_owner carrier_owner = {.on_closed = carrier_closed};
 
 static void attach_carrier(resumable *r, cuv_stream *carrier) {
+    CUV_ASSERT(!r->is_over && !r->moves && !r->is_large);
     r->base.carrier = carrier;
     cuv_stream_take_over(carrier, &carrier_owner, &carrier_writer, &carrier_reader, r);
     cuv_stream_read_start(carrier);

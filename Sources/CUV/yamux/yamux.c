@@ -57,6 +57,7 @@ cuv_yamux *yamux_carried(const cuv_stream *stream) {
 
 static void finish(cuv_hook *hook) {
     cuv_yamux *session = CUV_CONTAINER(hook, cuv_yamux, finish);
+    CUV_ASSERT(session->over && session->alive == 0 && session->growth.taken == 0 && session->loans.lent == 0);
     if (session->lanes) lanes_free(session->lanes);
     cuv_path_end(&session->own_path, session->loop);
     session->events->on_closed(session->ctx, session, session->status);

@@ -80,6 +80,7 @@ void yamux_show_progress(cuv_yamux *session, size_t received) {
 }
 
 static void measured(cuv_yamux *session) {
+    CUV_ASSERT(!yamux_is_pinging(session));
     session->resumption.owes_fin = false;
     if (session->pings.has_timeout) session->resumption.was_used = session->resumption.is_new = false;
 
