@@ -85,7 +85,9 @@ static void report_large_transfer(resumable *r) {
 // A move costs a round trip to the agent. It gains nothing if the node is near and the agent is far, because no queue
 // builds up in the shared connection then.
 static bool stays_shared(resumable *r) {
-    const cuv_yamux *shared = r->is_distant && r->base.carrier ? cuv_yamux_session(cuv_stream_bottom(&r->base)) : NULL;
+    cuv_yamux *shared = r->is_distant && r->base.carrier ? cuv_yamux_session(cuv_stream_bottom(&r->base)) : NULL;
+    // For the next stream: a busy moment may have delayed the earlier pings.
+    if (shared && !cuv_yamux_is_near(shared)) cuv_yamux_measure(shared);
     return shared && cuv_yamux_is_near(shared);
 }
 

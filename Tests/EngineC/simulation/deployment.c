@@ -2,9 +2,8 @@
 // Implements deployment.h. The settings are the defaults of the program.
 #include "deployment.h"
 
-#include "cw_resume.h"
-
-enum { HANDSHAKE_BYTES = 300, MAX_LANES = 16, LOST_MS = 60000, IDLE_PING_MS = 25000, MAX_STREAM_ID = 1 << 16 };
+enum { HANDSHAKE_BYTES = 300, EARLY_BYTES = 4096 };
+enum { MAX_LANES = 16, LOST_MS = 60000, IDLE_PING_MS = 25000, MAX_STREAM_ID = 1 << 16 };
 
 // Both ends of a yamux session.
 typedef struct tunnel {
@@ -213,7 +212,7 @@ static void node_passes_session(void *ctx, cuv_stream *stream) {
 // Until the node confirms a session, the forward sends only early bytes.
 static size_t read_early_bytes(void *ctx, cuv_stream *stream, const uint8_t *bytes, size_t count) {
     forwarded *session = ctx;
-    count = cuv_smaller(count, CW_RESUME_EARLY_MAX - session->early_bytes);
+    count = cuv_smaller(count, EARLY_BYTES - session->early_bytes);
     session->early_bytes += count;
     cuv_stream_write(session->at_forward, bytes, count, false);
     if (count == 0) cuv_stream_read_stop(stream);

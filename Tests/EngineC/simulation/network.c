@@ -311,7 +311,7 @@ static void serve(end *e) {
 static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, bool more) {
     (void)more;
     end *e = end_of(stream);
-    piece p = {.bytes = malloc(cuv_spans_total(spans, count))};
+    piece p = {.bytes = malloc(cuv_spans_total(spans, count) + 1)};
     CHECK(p.bytes);
     for (int i = 0; i < count; p.count += spans[i++].count)
         if (spans[i].count > 0) memcpy(p.bytes + p.count, spans[i].bytes, spans[i].count);
