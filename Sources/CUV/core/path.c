@@ -2,7 +2,7 @@
 // Implements path.h. Loop thread only.
 #include "path.h"
 
-enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20, LONG_QUEUE_NS = 20000000, RECURRENCE_MS = 10000 };
+enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20, LONG_QUEUE_NS = 20000000 };
 
 // Queues on the path can only lengthen a round trip. So a shorter sample replaces an estimate at once, and a longer
 // one enters a moving average.
@@ -24,12 +24,10 @@ void cuv_path_record_answer(cuv_path *path, uint64_t ping_ns, uint64_t now_ns) {
     cuv_path_survey *survey = path->survey;
     if (!survey) return;
 
-    // A window that fits the path queues for one round trip. In slow start it queues for longer, but only once.
-    uint64_t queued_ns = path->last_ns - cuv_smaller(path->shortest_ns, path->last_ns), now_ms = now_ns / 1000000;
-    if (survey->rate.pinged.in_tunnel > 0 && queued_ns > 2ULL * path->shortest_ns + LONG_QUEUE_NS) {
-        if (survey->delayed_ms && now_ms < survey->delayed_ms + RECURRENCE_MS) survey->bloated_ms = now_ms;
-        survey->delayed_ms = now_ms;
-    }
+    // A window that fits the path queues for at most one round trip.
+    uint64_t queued_ns = path->last_ns - cuv_smaller(path->shortest_ns, path->last_ns);
+    bool was_delayed = queued_ns > 2ULL * path->shortest_ns + LONG_QUEUE_NS;
+    if (was_delayed && survey->rate.pinged.in_tunnel > 0) survey->bloated_ms = now_ns / 1000000;
     path_rate_record_answer(&survey->rate, ping_ns, queued_ns);
 }
 

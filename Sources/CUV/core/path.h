@@ -29,8 +29,7 @@ typedef struct cuv_path_survey {
     path_loss loss;
     uint64_t observed_ms;
     uint64_t lossy_ms;        ///< when loss was last seen, or was still acted on; 0: never
-    uint64_t delayed_ms;      ///< when a ping has last waited long behind our bytes; 0: never
-    uint64_t bloated_ms;      ///< when that has last recurred, or was still acted on; 0: never
+    uint64_t bloated_ms;      ///< when a ping has last waited long behind our bytes, or that was acted on; 0: never
     uint32_t round_trip_ms;   ///< the shortest one; a standing queue does not raise it
     uint32_t losses;          ///< how often loss was seen
     bool is_hidden;           ///< our connection ends at a proxy or an ingress
@@ -70,7 +69,7 @@ bool cuv_path_start_survey(cuv_path *path, cuv_loop *loop);
 /// Updates `survey` from time to time. `has_backlog`: bytes wait for the connection. Returns whether it has seen loss.
 bool cuv_path_observe(cuv_path *path, const cuv_stream *connection, bool has_backlog);
 bool cuv_path_is_lossy(const cuv_path *path, uint64_t now_ms);
-/// Returns whether our bytes keep filling a buffer that we cannot see, such as that of an ingress.
+/// Returns whether our bytes have lately filled a buffer that we cannot see, such as that of an ingress.
 bool cuv_path_is_bloated(const cuv_path *path, uint64_t now_ms);
 
 /// Queue sizes for a path. Both are 0 if it is so fast that the default sizes cause no delay.
