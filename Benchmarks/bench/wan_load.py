@@ -159,7 +159,8 @@ def occasional(target: Target, seconds: int = 60) -> Results:
                 connection.request("POST", "/0", (BLOCK * 6)[:6_000_000], {"x-piko-endpoint": ENDPOINT})
                 connection.getresponse().read()
 
-    small, _ = together(target.space, partial(repeat, target, start + 4, start + seconds, "/5", 4), series)
+    jobs: list[Callable[[], Any]] = [partial(repeat, target, start + 4, start + seconds, "/5", 4), series]
+    small, _ = together(target.space, *jobs)
     mbit = target.service.uploaded * 8 / (time.monotonic() - start) / 1e6
     return {"p90": sorted(small)[len(small) * 9 // 10], "mbit": mbit}
 

@@ -38,7 +38,7 @@ extension Log {
 
     /// Once for the process. A short queue that overflows looks like loss too, but only now and then.
     func reportLoss(times: UInt64, congestionControl: String) {
-        guard times >= 5, congestionControl.isEmpty else { return }
+        guard times >= 10, congestionControl.isEmpty else { return }
         guard !Self.hasReportedLoss.exchange(true, ordering: .relaxed) else { return }
         guard ThisMachine.congestionControl?.hasPrefix("bbr") == false else { return }
         write(.warn, "packet loss slows down transfers") { $0.add("hint", "set connect.congestion_control: bbr") }

@@ -8,7 +8,7 @@ public enum TunnelDecision: Sendable {
     case takesLane(stream: UInt32, lane: UInt64)
     case borrows(stream: UInt32, bytes: UInt64)
     case isSilent(milliseconds: UInt64)
-    /// The path has lately lost packets so many times without a queue, while bytes waited for it.
+    /// The path has lost packets so many times in quick succession, without a queue.
     case losesPackets(times: UInt64)
 
     init(_ kind: cuv_decision, stream: UInt32, value: UInt64) {

@@ -59,9 +59,10 @@ uint64_t cuv_liveness_due_ms(const cuv_liveness *life, cuv_liveness_timing timin
 static bool is_delivering(cuv_liveness *life, cuv_delivery delivery) {
     uint64_t before = life->acknowledged;
     life->acknowledged = delivery.acknowledged;
-    if (!delivery.is_pending || delivery.acknowledged <= before || life->ahead == 0) return false;
+    if (delivery.acknowledged <= before || life->ahead == 0) return false;
+    if (life->ahead == UINT32_MAX) return delivery.is_pending;
 
-    if (life->ahead != UINT32_MAX) life->ahead -= (uint32_t)cuv_smaller(delivery.acknowledged - before, life->ahead);
+    life->ahead -= (uint32_t)cuv_smaller(delivery.acknowledged - before, life->ahead);
     return true;
 }
 

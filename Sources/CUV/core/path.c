@@ -2,7 +2,7 @@
 // Implements path.h. Loop thread only.
 #include "path.h"
 
-enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20, LONG_QUEUE_NS = 20000000 };
+enum { MAX_LAG_MS = 8000, OBSERVE_MS = 20, LONG_QUEUE_NS = 20000000, LOSS_GAP_MS = 1500 };
 
 // Queues on the path can only lengthen a round trip. So a shorter sample replaces an estimate at once, and a longer
 // one enters a moving average.
@@ -43,7 +43,9 @@ void cuv_path_end(cuv_path *path, cuv_loop *loop) {
 }
 
 bool cuv_path_start_survey(cuv_path *path, cuv_loop *loop) {
-    if (path->survey && cuv_loop_now_ms(loop) - path->survey->observed_ms < CUV_PATH_MEMORY_MS) return true;
+    uint64_t now = cuv_loop_now_ms(loop);
+    if (path->survey && now - path->survey->observed_ms < CUV_PATH_MEMORY_MS) return true;
+    if (path->survey && (cuv_path_is_lossy(path, now) || cuv_path_is_bloated(path, now))) return true;
     if (!path->survey) path->survey = cuv_object_take(loop, sizeof *path->survey);
     if (path->survey) *path->survey = (cuv_path_survey){.round_trip_ms = UINT32_MAX};
     return path->survey != NULL;
@@ -62,8 +64,8 @@ bool cuv_path_observe(cuv_path *path, const cuv_stream *connection, bool has_bac
     survey->is_hidden = cuv_path_is_far(path) && !is_visible;
     if (!has_backlog || !path_loss_sample(&survey->loss, stats, now)) return false;
 
-    survey->losses = cuv_path_is_lossy(path, now) ? survey->losses + 1 : 1;
-    survey->lossy_ms = now;
+    survey->losses = now - survey->loss_ms < LOSS_GAP_MS ? survey->losses + 1 : 1;
+    survey->lossy_ms = survey->loss_ms = now;
     return true;
 }
 

@@ -28,10 +28,11 @@ typedef struct cuv_path_survey {
     path_rate rate;           ///< only while it is hidden
     path_loss loss;
     uint64_t observed_ms;
-    uint64_t lossy_ms;        ///< when loss was last seen, or was still acted on; 0: never
+    uint64_t loss_ms;         ///< when loss was last seen
+    uint64_t lossy_ms;        ///< the same, or when it was still acted on; 0: never
     uint64_t bloated_ms;      ///< when a ping has last waited long behind our bytes, or that was acted on; 0: never
     uint32_t round_trip_ms;   ///< the shortest one; a standing queue does not raise it
-    uint32_t losses;          ///< how often loss was seen
+    uint32_t losses;          ///< how often loss was seen in quick succession
     bool is_hidden;           ///< our connection ends at a proxy or an ingress
 } cuv_path_survey;
 

@@ -26,7 +26,6 @@ package final class HTTPServerConnection: ConnectionHandler {
     /// The head of the current request.
     package var head: RequestHead { reader.head }
     private var timer: Timer?
-    /// That of the connection at the last timeout.
     /// When the connection began to wait for a head, on the loop's clock; nil while a request is being answered.
     private(set) var idleSince: Deadline?
     private var hasAnswered = false

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// The debug line for a decision of the engine, because nobody can visit a customer's agent.
+// The debug line for a decision of the engine. An agent in a customer's network shows them no other way.
 
 import PikoEngine
 
@@ -21,7 +21,7 @@ extension Log {
                 line.add("stream", stream)
                 line.add("bytes", bytes)
             case .isSilent(let milliseconds):
-                line.add("decision", "the peer is silent")
+                line.add("decision", "the peer is unresponsive")
                 line.add("silence", nanoseconds: milliseconds * 1_000_000)
             case .losesPackets(let times):
                 line.add("decision", "the path loses packets")
