@@ -58,6 +58,11 @@ static bool expects_small_streams(const yamux_lanes *lanes, const yamux_stream *
     return other_ms && now - other_ms <= SMALL_MS;
 }
 
+static void measure_soon(yamux_lanes *lanes) {
+    lanes->needs_rate = true;
+    if (!yamux_is_pinging(lanes->session)) cuv_loop_soon(lanes->session->loop, &lanes->review);
+}
+
 void lane_record_sent(stream_lane_state *route, size_t count) {
     route->sent += (uint32_t)count;
     if (!route->busy.next || route->stream->session->over) return;
@@ -67,7 +72,11 @@ void lane_record_sent(stream_lane_state *route, size_t count) {
     if (route->stream->burst >= CUV_SHORT) route->active_ms = now;
     if (route->lane && lanes->survey->lossy_ms) lanes->survey->lossy_ms = now;
     if (route->lane && cuv_path_is_bloated(lanes->session->path, now)) lanes->survey->bloated_ms = now;
-    if (lanes->survey->is_hidden) path_rate_record_sent(&lanes->survey->rate, count, !route->lane, cuv_now_ns());
+    if (!lanes->survey->is_hidden) return;
+
+    // Only a ping shows the queue that a large burst builds in the tunnel.
+    path_rate_record_sent(&lanes->survey->rate, count, !route->lane, cuv_now_ns());
+    if (lanes->busy_count == 1 && lanes->survey->rate.current.in_tunnel > CW_YAMUX_INITIAL_WINDOW) measure_soon(lanes);
 }
 
 void lane_unassign_stream(stream_lane_state *route) {
@@ -142,16 +151,15 @@ static uint32_t tunnel_share(const yamux_lanes *lanes, bool expects_small, bool 
     if (is_bloated) queue_ms = cuv_smaller(queue_ms, survey->round_trip_ms);
     uint64_t rate = expects_small ? path_rate_sustained(&survey->rate, cuv_now_ns()) : survey->rate.per_second;
     uint64_t share = rate * queue_ms / 1000 / lanes->busy_count;
-    if (!expects_small && !is_bloated && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
+    bool is_limited = expects_small || (is_bloated && lanes->busy_count == 1);
+    if (!is_limited && share >= CW_YAMUX_INITIAL_WINDOW) return UINT32_MAX;
     return share > TUNNEL_START ? (uint32_t)cuv_smaller(share, INT32_MAX) : TUNNEL_START;
 }
 
 // The estimate may be too low if a new stream leaves the tunnel or waits.
 static void ask_for_rate(yamux_lanes *lanes, const stream_lane_state *route) {
     bool is_new = route->began_ms + lanes->survey->round_trip_ms > session_now_ms(lanes->session);
-    if (!is_new || lanes->survey->rate.current.in_tunnel == 0) return;
-    lanes->needs_rate = true;
-    if (!yamux_is_pinging(lanes->session)) cuv_loop_soon(lanes->session->loop, &lanes->review);
+    if (is_new && lanes->survey->rate.current.in_tunnel > 0) measure_soon(lanes);
 }
 
 static connection_choice allow_in_tunnel_up_to(yamux_lanes *lanes, stream_lane_state *route, uint32_t total) {
