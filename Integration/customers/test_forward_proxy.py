@@ -21,11 +21,14 @@ import redis
 import requests
 from harness.clusters import CLUSTERS
 from harness.customer import AS_ANN, AUTH, Customer, echoes, is_served, mirror, session
+from harness.fleet import NEW, OLD, Server, signed_with
 from harness.piko import ROOT, Forward, binary, listening
 from harness.ports import free_port
 from harness.real import Postgres
 from harness.real_servers import SSHServer
+from harness.tokens import token
 from harness.usage import eventually, rss
+from harness.workloads import Platform
 from peer import http1
 from peer.service import Service, echo, reply, script
 from peer.wire import Wire, address, connect
@@ -145,6 +148,39 @@ def test_curl_and_requests_verify_the_certificate_of_the_service(piko, node, aut
             client.trust_env = False
             assert client.get(url, proxies={"https": proxy}, verify=authority.roots, timeout=30).text == "hello"
     assert [line["target"] for line in customer.lines("session started")] == [f"localhost:{service.port}"] * 2
+
+
+@pytest.mark.parametrize("holder", ["token", "workload"])
+def test_a_grant_for_one_target_permits_that_spelling_on_every_node(piko, database, holder):
+    target, others = f"localhost:{database.port}", [database.addr, f"localhost:{free_port()}"]
+    with Platform() as platform:
+        sections = {"proxy": signed_with(NEW), "workloads": [platform.entry(reach=[f"acme/{target}"])]}
+        home = Server(piko, "home", **sections)
+        servers = [home, Server(piko, "peer", home, **sections)]
+        listeners = [{"endpoint_id": name, "protocol": "network", "addr": ",".join([target, *others])} for name in ("acme", "globex")]
+        customer = Customer(piko, home.node.upstream_url, listeners, connect={"token": token({"sub": "own"}, OLD)}).start()
+        eventually(lambda: all(server.routable_endpoints() == {"acme", "globex"} for server in servers))
+        own = token({"sub": "migration", "piko": {"endpoints": [f"acme/{target}"]}}, NEW)
+        held = ("--connect.token", own if holder == "token" else platform.sign())
+
+        for number, server in enumerate(servers):
+            forward = [binary(), "forward", "--connect.url", server.node.proxy_url, *held]
+            assert run(*forward, "-", "acme", "--to", target.upper(), data="hello").stdout == "hello"
+            assert "acme" in (listed := run(*forward, "list").stdout) and "globex" not in listed
+            proxy = Proxy(piko, server.node, *held, "--proxy.state-dir", piko.directory / f"state-{number}", ports="61510-61519")
+            for endpoint, denied in [("globex", target), *(("acme", other) for other in others)]:
+                assert "endpoint not permitted" in run(*forward, "-", endpoint, "--to", denied, data="").stderr
+                wire, status = proxy.socks(endpoint, denied)
+                with wire:
+                    assert status != 0
+
+            # Each reload and revocation checks the open sessions again.
+            with proxy.socks("acme", target)[0] as wire:
+                assert echoes(wire)
+                for each in servers:
+                    each.configure(workloads=[*sections["workloads"], platform.entry(f"new-{number}", subjects=["new"], reach=["db"])])
+                assert echoes(wire)
+        assert [line["target"] for line in customer.lines("session started")] == [target] * 4
 
 
 def test_the_user_name_selects_the_customer_and_a_refusal_says_why(piko, node, database):
@@ -398,15 +434,13 @@ def test_redis_py_follows_the_addresses_that_a_redis_cluster_announces(piko, nod
 
 
 @pytest.mark.long
+@pytest.mark.linux("seccomp")
 @pytest.mark.parametrize("kind", CLUSTERS)
-def test_a_client_under_proxychains_reaches_the_members_that_its_cluster_advertises(piko, node, tmp_path, kind):
+def test_a_python_driver_under_forward_network_reaches_the_members_that_its_cluster_advertises(piko, node, tmp_path, kind):
     with contextlib.ExitStack() as stack:
         addrs, client = CLUSTERS[kind](stack, tmp_path)
-        customer, proxy = customers(piko, node, addrs), Proxy(piko, node)
-        (tmp_path / "app.py").write_text(client)
-        commands = re.search(r"```sh\n([^`]*proxychains4[^`]*)```", PAGE)[1]
-        commands = commands.replace("1080", str(address(proxy.addr)[1])).replace("python3", sys.executable)
-        done = run("env", "-C", tmp_path, f"PASSWORD={proxy.password}", "sh", "-ec", commands)
+        customer = customers(piko, node, addrs)
+        done = run(binary(), "forward", "network", "acme", "--connect.url", node.proxy_url, *AS_ANN, "--", sys.executable, "-c", client)
         assert done.stdout == "hello\n", done.stderr
         assert {line["target"] for line in customer.lines("session started")} == set(addrs)
 

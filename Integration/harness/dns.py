@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: MIT
 # A DNS server on a loopback address of its own, whose answer depends on the end of the name. .hung: never answers.
-# .nodata: the name exists, but has no address. .servfail: the server fails. .slow: 127.0.0.1 after 1.5 s. No other name
-# exists.
+# .nodata: the name exists, but has no address. .servfail: the server fails. .slow: 127.0.0.1 after 1.5 s. .own: at
+# once. No other name exists.
 """DNS servers that hang, fail or are slow."""
 
 import contextlib
@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 
 A = 1
-CODES = {"nodata": 0, "servfail": 2, "slow": 0}
+CODES = {"nodata": 0, "servfail": 2, "slow": 0, "own": 0}
 LOOPBACK = b"\xc0\x0c\0\1\0\1\0\0\0\0\0\4\x7f\0\0\1"
 MOUNT = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
 
@@ -28,8 +28,8 @@ def answer(query: bytes) -> bytes | None:
     end = labels[-1]
     if end == "hung":
         return None
-    found = kind == A and end == "slow"
-    if found:
+    found = kind == A and end in ("slow", "own")
+    if found and end == "slow":
         time.sleep(1.5)
     head = query[:2] + bytes([0x81, 0x80 | CODES.get(end, 3), 0, 1, 0, found, 0, 0, 0, 0])
     return head + query[12 : at + 5] + (LOOPBACK if found else b"")

@@ -53,6 +53,7 @@ NEEDS = {
     "login-shell": ("an account with a login shell", can_log_in),
     "ipv6": ("IPv6 on loopback", has_ipv6),
     "history": ("the git history", lambda: succeeds(f"git cat-file -e {PREVIOUS_COMMIT}^{{commit}}")),
+    "ares": ("the headers of c-ares", lambda: succeeds("pkg-config libcares")),
     "asan": ("AddressSanitizer", lambda: has_sanitizer("address")),
     "tsan": ("ThreadSanitizer", lambda: has_sanitizer("thread")),
     "cgroups-v1": ("cgroups v1", lambda: os.path.exists("/sys/fs/cgroup/memory/memory.limit_in_bytes")),

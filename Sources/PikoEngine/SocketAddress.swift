@@ -28,12 +28,12 @@ public struct SocketAddress: Hashable, Sendable, CustomStringConvertible {
         family = raw.family
     }
 
-    /// An address without a port, from the two halves of its IPv6 form. An IPv4 address is mapped there.
-    public init(high: UInt64, low: UInt64) {
+    /// An address from the two halves of its IPv6 form. An IPv4 address is mapped there.
+    public init(high: UInt64, low: UInt64, port: UInt16 = 0) {
         let isIPv4 = high == 0 && low >> 32 == 0xFFFF
         self.high = (isIPv4 ? low << 32 : high).bigEndian
         self.low = isIPv4 ? 0 : low.bigEndian
-        (scope, port, family) = (0, 0, isIPv4 ? 4 : 6)
+        (scope, self.port, family) = (0, port, isIPv4 ? 4 : 6)
     }
 
     /// The two halves of the IPv6 form.

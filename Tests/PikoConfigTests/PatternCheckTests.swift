@@ -53,6 +53,20 @@ import Testing
         ])
     func possible(_ pattern: String) { #expect(error(rule([pattern], "token")) == nil) }
 
+    @Test("a workload reaches one exact target")
+    func targets() {
+        func check(_ pattern: String) -> String? {
+            var workload = WorkloadConfiguration()
+            workload.reach = [pattern]
+            return error { $0.workloads = [workload] }
+        }
+
+        for exact in ["acme/db.corp:5432", "acme/10.2.0.7:22", "acme/[fd00::7]:443"] { #expect(check(exact) == nil) }
+        for wide in ["acme/*.corp:5432", "acme/db:*", "acme/db:5000-6000", "acme/10.0.0.0/8:22", "acme-*/db:5432"] {
+            #expect(check(wide)?.hasPrefix("workloads[0].reach: expected one endpoint") == true, "\(wide)")
+        }
+    }
+
     @Test("a shadowed pattern is an error if its rule would deny a client that the earlier rule allows")
     func shadowedRestriction() {
         for (earlier, later) in [

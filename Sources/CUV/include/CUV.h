@@ -45,6 +45,7 @@
 #include "cuv_file.h"
 #include "cuv_folder_watch.h"
 #include "cuv_process.h"
+#include "cuv_intercept.h"
 #include "cuv_machine.h"
 
 #endif

@@ -87,12 +87,27 @@ final class ForwardControl: EndingControl {
 
     /// Starts the command with the terminal and the process group of the forward. The forward exits with it.
     func run(_ command: ForwardChildCommand, at address: HostPort) {
-        guard shared.mainThread.signalCount == 0 else { return }
-
-        do throws(EngineError) {
+        start(command) { () throws(EngineError) in
             let variables = ForwardChildCommand.environment(for: address) { Environment[$0] != nil }
             child = try ChildProcess.runInForeground(command.expandedArguments(for: address), adding: variables)
             shared.didRunCommand()
+        }
+    }
+
+    /// The same for `piko forward network`. The command's socket calls go to `member`.
+    func runIntercepted(_ command: ForwardChildCommand, by member: LoopBound<ForwardLoop>) {
+        start(command) { () throws(EngineError) in
+            let (process, listener) = try ChildProcess.runIntercepted(command.words)
+            child = process
+            member.post { (state: ForwardLoop) in state.network?.watch(listener: listener) }
+        }
+    }
+
+    private func start(_ command: ForwardChildCommand, by spawn: () throws(EngineError) -> Void) {
+        guard shared.mainThread.signalCount == 0 else { return }
+
+        do throws(EngineError) {
+            try spawn()
         } catch {
             let isMissing = error == .noSuchFile
             shared.log.write(.error, .forwardFailed) {

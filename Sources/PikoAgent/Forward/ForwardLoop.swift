@@ -36,6 +36,8 @@ final class ForwardLoop: EndingLoop {
     private var random = SeededRandomGenerator(seed: .random(in: 0 ... .max))
     /// On the first loop of `piko forward proxy`.
     var proxy: ForwardProxy?
+    /// On the first loop of `piko forward network`.
+    private(set) var network: NetworkForward?
     private let sharedConnections = EndpointConnectionPool()
     private let sharedUDPConnections = EndpointConnectionPool(carriesUDP: true)
 
@@ -113,6 +115,18 @@ final class ForwardLoop: EndingLoop {
             log.error("standard input and output not opened") { $0.add("error", error.description) }
             shared.mainThread.fail()
         }
+    }
+
+    /// Prepares `piko forward network`, and checks that its endpoint is a network listener with an agent.
+    func startNetwork(onReachable: @escaping () -> Void) throws(EngineError) {
+        network = NetworkForward(configuration, owner: self, shared: shared)
+        try network?.start()
+
+        var route: ForwardPortConfiguration = ForwardPortConfiguration()
+        route.endpointID = configuration.networkEndpoint
+        route.target = .probe
+        lastRoute = route
+        probe([route], onReachable: onReachable)
     }
 
     /// Logs what the clients of these ports would meet, so that users need not wait for the first one.
@@ -193,10 +207,15 @@ final class ForwardLoop: EndingLoop {
         nextProbe?.arm(Self.pause)
     }
 
-    var uploads: UploadProgress { UploadProgress(of: forwarded.values.compactMap(\.upload)) }
+    var openTargets: [NetworkTarget] { forwarded.values.filter(\.isOpen).compactMap(\.target) }
+
+    var uploads: UploadProgress {
+        UploadProgress(of: forwarded.values.compactMap(\.upload), hasUntracked: network?.hasWaitingUpload ?? false)
+    }
 
     /// Connections no longer resume. A supervisor may kill the process, and the agent must not wait for them then.
     func announceStop() {
+        network?.drain()
         isStopping = true
         for connection in forwarded.values { connection.drain(hasClientExited: shared.commandStatus != nil) }
     }
@@ -209,6 +228,7 @@ final class ForwardLoop: EndingLoop {
         waitTimer = nil
         for port in Array(ports.values) { port.close() }
         proxy?.drain()
+        network?.drain()
         packetClients.abortAll()
     }
 
@@ -224,6 +244,7 @@ final class ForwardLoop: EndingLoop {
     func end() {
         // The user of a command is waiting, and the agents have everything if all sessions have ended.
         let isFinished = shared.commandStatus != nil && openConnections.count == 0
+        network?.end()
         openConnections.abortAll()
         sharedConnections.close(awaitsNodes: !isFinished)
         sharedUDPConnections.close()
@@ -249,24 +270,49 @@ final class ForwardLoop: EndingLoop {
         _ client: Connection, at port: LocalPort, standard: StandardEnd? = nil, route: EndpointNetworkTarget? = nil,
         prepare: (ForwardedConnection) -> Void = { _ in }
     ) {
-        let (endpoint, target, service) = (route?.endpoint ?? port.endpoint, route?.target ?? port.target, port.service)
-        port.openCount += 1
         shared.didAcceptClient()
         let forwarded = ForwardedConnection(client)
         prepare(forwarded)
+        start(forwarded, at: port, endpoint: route?.endpoint, target: route?.target, standard: standard)
+    }
+
+    /// Connects to a target on this machine's own network.
+    func startDirect(
+        _ forwarded: ForwardedConnection, to target: NetworkTarget, onFailure: @escaping (DialFailure) -> Void
+    ) {
+        openConnections.add(forwarded) { forwarded.abort() }
+        self.forwarded[ObjectIdentifier(forwarded)] = forwarded
+        forwarded.startDirect(to: target) { [unowned self, unowned forwarded] in
+            openConnections.remove(forwarded)
+            self.forwarded[ObjectIdentifier(forwarded)] = nil
+            if case .notReached(let failure) = $0 { onFailure(failure) }
+        }
+    }
+
+    func start(_ forwarded: ForwardedConnection, at port: LocalPort, target: NetworkTarget) {
+        start(forwarded, at: port, endpoint: nil, target: target, standard: nil)
+    }
+
+    /// - Parameter requested: the client's own choice, instead of the port's target.
+    private func start(
+        _ forwarded: ForwardedConnection, at port: LocalPort, endpoint: String?, target requested: NetworkTarget?,
+        standard: StandardEnd?
+    ) {
+        let (endpoint, target, service) = (endpoint ?? port.endpoint, requested ?? port.target, port.service)
+        port.openCount += 1
         openConnections.add(forwarded) { forwarded.abort() }
         self.forwarded[ObjectIdentifier(forwarded)] = forwarded
         if service == .tcp, standard == nil, configuration.sharesConnections {
             forwarded.sharedConnections = sharedConnections
             // The client of a proxy waits for its reply, or its request is rewritten.
-            forwarded.sendsEarlyBytes = route == nil
+            forwarded.sendsEarlyBytes = requested == nil
         }
         if service == .udp {
             if configuration.sharesConnections { forwarded.sharedConnections = sharedUDPConnections }
             forwarded.restAfterFailure = .seconds(1)
             packetClients.add(forwarded) { forwarded.abort() }
         }
-        if service == .tcp, configuration.command != nil {
+        if service == .tcp, configuration.command != nil, network == nil {
             forwarded.upload = shared.trackUpload(to: endpoint, seesEarlyBytes: forwarded.sendsEarlyBytes)
         }
         var dial = settings(service, target)
@@ -375,6 +421,7 @@ final class ForwardLoop: EndingLoop {
     ) {
         let hint = hints.hint(for: failure, endpoint: endpoint, wasReached: shared.wasReached(endpoint))
         shared.status.record(failure, of: isOfEndpoint(failure) ? endpoint : nil, hint: hint)
+        if let target = session.target, network?.isNew(failure.description, about: "\(target)") == false { return }
         let event: LogEvent = isOfEndpoint(failure) ? .endpointNotReached : .serverNotReached
         log.writeRateLimited(level, event, endpoint: endpoint) {
             $0.add("endpoint_id", endpoint)

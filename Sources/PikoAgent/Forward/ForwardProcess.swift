@@ -44,7 +44,7 @@ public final class ForwardProcess {
                 _ = control.sync { $0.statusServer.listen(log: shared.log) }
                 let opened = try ports.reconcileOpenPorts(with: configuration.ports)
                 try ForwardProxy.start(configuration, on: loops.members[0], shared: shared)
-                start(opened, loops, control)
+                try start(opened, loops, control)
                 MetricsPort.listen(configuration.server, on: control, log: log) { $0.port }
             } reload: { _ in
                 live.reload { plan throws(ConfigurationError) in try reload(plan.configuration, ports, loops) }
@@ -131,11 +131,20 @@ public final class ForwardProcess {
 
     private func start(
         _ opened: [ForwardPorts.OpenPort], _ loops: LoopGroup<ForwardLoop>, _ control: LoopBound<ForwardControl>
-    ) {
+    ) throws(EngineError) {
         announce(opened, configuration)
         let (endpoint, ports, first) = (configuration.standardEndpoint, configuration.ports, loops.members[0])
         guard endpoint.isEmpty else {
             first.post { (state: ForwardLoop) in state.joinStandard(to: endpoint) }
+            return
+        }
+        if let command = configuration.command, !configuration.networkEndpoint.isEmpty {
+            let failure = first.sync { state in
+                EngineError.thrown { () throws(EngineError) in
+                    try state.startNetwork { control.post { $0.runIntercepted(command, by: first) } }
+                }
+            }
+            if let failure = failure ?? nil { throw failure }
             return
         }
         guard let command = configuration.command, let port = opened.first else {

@@ -12,8 +12,10 @@ final class LocalPort {
     /// nil unless the endpoint is a network listener.
     var target: NetworkTarget?
     let service: ServiceProtocol
-    /// The listening address, with the actual port number; nil for standard input and output.
+    /// The listening address, with the actual port number; nil if it has none.
     let address: HostPort?
+    /// Where the clients of a port without an address come from.
+    var source: String = "standard input and output"
     var openCount = 0
     private(set) var isClosed = false
     private var listeners: [Listener] = []
@@ -73,7 +75,7 @@ struct ForwardStatusSnapshot: Sendable {
     init(connect: ForwardConnectConfiguration, ports: [Int: LocalPort]) {
         self.connect = connect
         self.ports = ports.map { id, port in
-            let place = port.address.map { "\($0) (\(port.service.rawValue))" } ?? "standard input and output"
+            let place = port.address.map { "\($0) (\(port.service.rawValue))" } ?? port.source
             let target = port.target.map { " → \($0)" } ?? ""
             let title = "\(port.isClosed ? "closed: " : "")\(place) → \(port.endpoint)\(target)"
             return Port(id: id, title: title, openCount: port.openCount)

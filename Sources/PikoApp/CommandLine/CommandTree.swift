@@ -71,11 +71,29 @@ enum CommandTree {
                 break
             }
         }
+        if path == ["forward", "network"], hasOnlyFlagsBeforeCommand(moved + rest) {
+            return Line(words: ["forward"], rest: ["network"] + moved + rest, command: ForwardTCP.self)
+        }
         try checkNotMeantAsEndpoint(path, rest)
         if word.command == nil, !word.next.isEmpty {
             try checkUnfinished(path, moved + rest, among: word)
         }
         return Line(words: path, rest: moved + rest, command: word.command)
+    }
+
+    /// In `piko forward network -- COMMAND`, `network` is an endpoint.
+    private static func hasOnlyFlagsBeforeCommand(_ arguments: [String]) -> Bool {
+        let valued: Set<String> = forwardFlags
+        var rest: ArraySlice<String> = arguments[...]
+        while let first = rest.first, first != "--" {
+            guard first.hasPrefix("-"), !first.hasPrefix(ForwardConfiguration.exceptFlag.flag) else { return false }
+            _ = takeFlag(&rest, valued)
+        }
+        return rest.count > 1
+    }
+
+    private static var forwardFlags: Set<String> {
+        flags(ForwardConfiguration.keys + [ForwardConfiguration.targetFlag, ForwardConfiguration.exceptFlag])
     }
 
     /// These commands of `piko forward` take no arguments, so words after "--" are a COMMAND.
@@ -166,8 +184,8 @@ enum CommandTree {
                     "tcp": Word(ForwardTCP.self), "udp": Word(ForwardUDP.self), "start": Word(ForwardStart.self),
                     "status": Word(ForwardStatusCommand.self), "list": Word(ForwardListCommand.self),
                     "proxy": Word(ForwardProxyCommand.self), "install": Word(ForwardInstall.self),
-                    "uninstall": Word(ForwardUninstall.self),
-                ], valued: { flags(ForwardConfiguration.keys + [ForwardConfiguration.targetFlag]) }),
+                    "network": Word(ForwardNetworkCommand.self), "uninstall": Word(ForwardUninstall.self),
+                ], valued: { forwardFlags }),
             "bench": Word(next: ["http": Word(BenchHTTP.self)], valued: { flags(BenchConfiguration.keys) }),
             "completion": Word(Completion.self),
             "login": Word(LoginCommand.self),

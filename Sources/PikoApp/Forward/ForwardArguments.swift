@@ -88,7 +88,7 @@ extension Loaded<ForwardConfiguration> {
 
     /// Lowers the default log level to warnings, because the terminal belongs to ssh or to the command. With a command,
     /// also shortens the default grace period.
-    private mutating func applyDefaultsForStdioOrChildCommand() {
+    mutating func applyDefaultsForStdioOrChildCommand() {
         guard configuration.isAttached else { return }
         var defaults = configuration
         defaults.log.level = .warn

@@ -14,7 +14,7 @@ struct Forward: Command {
         abstract: "Forward local ports to TCP and UDP endpoints.",
         subcommands: [
             ForwardTCP.self, ForwardUDP.self, ForwardStart.self, ForwardListCommand.self, ForwardStatusCommand.self,
-            ForwardProxyCommand.self, ForwardInstall.self, ForwardUninstall.self,
+            ForwardNetworkCommand.self, ForwardProxyCommand.self, ForwardInstall.self, ForwardUninstall.self,
         ]
     )
 
@@ -68,9 +68,8 @@ struct ForwardTCP: KeyedCommand {
                        piko forward [tcp] [ADDR] ENDPOINT [flags] -- COMMAND
                 """,
             about: """
-                Listens on a local port and forwards its connections to an endpoint. ADDR is a port,
-                host:port or unix:/path. If ADDR is '-', it uses standard input and output, as in
-                ssh -o ProxyCommand='piko forward - %h' my-host.
+                Forwards a local port to an endpoint. ADDR is a port, host:port or unix:/path. '-' means
+                standard input and output, as in ssh -o ProxyCommand='piko forward - %h' my-host.
 
                 With a COMMAND, opens the port (by default a free one), runs the command and exits with
                 its status. It gets PGHOST, PGPORT, MYSQL_HOST, MYSQL_TCP_PORT, PIKO_HOST and PIKO_PORT,

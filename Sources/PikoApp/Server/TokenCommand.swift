@@ -39,8 +39,14 @@ struct Token: KeyedCommand {
         func run(_ arguments: [String]) throws {
             let help = CommandHelp(
                 usage: "token client [ENDPOINT...] [flags]",
-                about: "Prints a token with which a client or a forward reaches these endpoints. '*' means all.",
-                examples: [.init("for a user", "token client my-db 'dev-*' --name ann")],
+                about: """
+                    Prints a token with which a client or a forward reaches these endpoints. '*' means all.
+                    ENDPOINT/HOST:PORT permits one target of a network listener.
+                    """,
+                examples: [
+                    .init("for a user", "token client my-db 'dev-*' --name ann"),
+                    .init("for one database of a customer", "token client acme/db.corp:5432 --name migration"),
+                ],
                 usual: ["name", "expiry", "tenant", "config.path"])
             try Token.run(arguments, for: .proxy, help)
         }

@@ -15,7 +15,18 @@ public final class ForwardedConnection: ConnectionHandler {
         case cancelled
     }
 
-    private let client: Connection
+    private let loop: EventLoop
+    /// nil until `attach`, if the session opens first.
+    private var client: Connection?
+    /// The open session, until it has a client.
+    private var unattached: Connection?
+    /// Called if the dial ends before there is a client, with whether the session is open.
+    package var onDialResult: ((_ isOpen: Bool) -> Void)?
+    private var directDial: Dialer?
+    /// nil unless the session is with a network listener.
+    package private(set) var target: NetworkTarget?
+    /// When the client has ended, if that was while the session opened.
+    package private(set) var clientEndedAt: Deadline?
     private var session: EndpointSession?
     /// The session, until it is open.
     private var opening: EndpointSession?
@@ -51,22 +62,55 @@ public final class ForwardedConnection: ConnectionHandler {
     package var isOpen: Bool { relay != nil }
     package var isInterrupted: Bool { session?.isInterrupted == true }
     /// For early bytes, and to notice a client that gives up.
-    private var readsWhileOpening: Bool { sharedConnections?.carriesUDP == false && startRelay == nil }
+    package var readsWhileOpening: Bool { sharedConnections?.carriesUDP == false && startRelay == nil }
 
     public init(_ client: Connection) {
+        loop = client.loop
         self.client = client
         client.handler = self
+    }
+
+    /// For a client that connects only after `start`.
+    package init(awaitingClientOn loop: EventLoop) { self.loop = loop }
+
+    /// Resets the client if the dial has failed meanwhile.
+    package func attach(_ client: Connection) {
+        assert(self.client == nil)
+        self.client = client
+        client.handler = self
+        client.resetIfKilled()
+
+        if let socket = unattached.take() { return join(socket) }
+        guard onEnd != nil else {
+            // Bytes that the client has not sent yet fail, and so does its next read.
+            upload?.sessionDidFail(hasClientEnded: client.hasEnded)
+            return client.abort()
+        }
+        if readsWhileOpening { client.startReading() }
+    }
+
+    /// Like `start`, but dials the target from this machine.
+    package func startDirect(to target: NetworkTarget, onEnd: @escaping (End) -> Void) {
+        self.onEnd = onEnd
+        directDial = Dialer.dial(host: target.hostText, port: target.port, timeout: .zero, on: loop) { [self] result in
+            directDial = nil
+            switch result {
+            case .success(let socket): join(socket)
+            case .failure(let error): fail(.transport(error))
+            }
+        }
     }
 
     /// Opens the session. Meanwhile the client's bytes stay unread. `onEnd` runs once, perhaps inside this call.
     public func start(_ endpoint: String, _ settings: EndpointDial, onEnd: @escaping (End) -> Void) {
         self.onEnd = onEnd
+        target = settings.target
         // Early bytes can reach the service before the relay starts.
-        client.resetIfKilled()
+        client?.resetIfKilled()
 
         let session: EndpointSession = EndpointSession(
             to: endpoint, settings: settings, pool: sharedConnections, sendsEarlyBytes: sendsEarlyBytes,
-            on: client.loop)
+            on: loop)
         session.onResume = onResume
         session.onClamp = onClamp
         session.onInterruption = onInterruption
@@ -76,23 +120,27 @@ public final class ForwardedConnection: ConnectionHandler {
             switch result {
             case .success(let socket):
                 if settings.service == .udp {
-                    client.expectDatagramOffer(at: settings.server.proxy == nil ? self.session?.peerAddress : nil)
+                    client?.expectDatagramOffer(at: settings.server.proxy == nil ? self.session?.peerAddress : nil)
                 }
                 join(socket)
-                if hasClientExited { drain(hasClientExited: true) }
             case .failure(let failure): fail(failure)
             case nil:
-                client.abort()
+                client?.abort()
                 end(.cancelled)
             }
         }
-        if opening != nil, readsWhileOpening { client.startReading() }
+        if opening != nil, readsWhileOpening { client?.startReading() }
     }
 
     private func join(_ socket: Connection) {
+        guard let client else {
+            unattached = socket
+            return onDialResult?(true) ?? ()
+        }
         upload?.sessionDidOpen()
-        guard !client.isClosing else {
+        guard !client.isClosing, !socket.isClosing else {
             socket.abort()
+            client.abort()
             return end(.cancelled)
         }
         reply?(nil).withUnsafeBytes { _ = client.write($0) }
@@ -103,6 +151,7 @@ public final class ForwardedConnection: ConnectionHandler {
         }
         relay = startRelay?(client, socket, onEnd) ?? Relay.join(client, socket, onEnd: onEnd)
         if let upload, let relay = relay as? Relay { upload.relayDidStart(relay) }
+        if hasClientExited { drain(hasClientExited: true) }
     }
 
     /// Ends the connection if it is interrupted, now or later, because this process is about to end.
@@ -114,6 +163,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     private func fail(_ failure: DialFailure) {
+        guard let client else { return end(.notReached(failure)) }
         upload?.sessionDidFail(hasClientEnded: client.hasEnded)
         if let reply {
             reply(failure).withUnsafeBytes { _ = client.write($0) }
@@ -134,13 +184,16 @@ public final class ForwardedConnection: ConnectionHandler {
         denial = session?.denial
         session = nil
         onEnd?(end)
+        if client == nil { onDialResult.take()?(false) }
     }
 
     public func abort() {
         upload?.willAbort()
         if let relay { return relay.abort() }
         opening?.cancel()
-        client.abort()
+        directDial.take()?.cancel()
+        unattached.take()?.abort()
+        client?.abort()
         end(.cancelled)
     }
 
@@ -153,6 +206,7 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     public func connectionDidEnd(_ connection: Connection) {
+        clientEndedAt = clientEndedAt ?? loop.now
         if !hasClientSent { opening?.clientDidEndEmpty() }
     }
 

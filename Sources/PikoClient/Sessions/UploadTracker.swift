@@ -11,7 +11,9 @@ package struct UploadProgress: Equatable, Sendable {
 
     package var isPending: Bool { unacknowledged > 0 || dials > 0 }
 
-    package init(of uploads: some Sequence<UploadTracker>) {
+    /// - Parameter hasUntracked: a client has no tracker yet.
+    package init(of uploads: some Sequence<UploadTracker>, hasUntracked: Bool = false) {
+        dials = hasUntracked ? 1 : 0
         for upload in uploads {
             switch upload.state {
             case .dialing: dials += 1
@@ -38,8 +40,10 @@ package struct UploadLosses: Sendable {
     /// The failed connections after `lastOpened`. A later connection that opens counts as their retry.
     private var notOpened: [Int] = []
     private var lastOpened: Int = 0
+    /// An exception of `piko forward network`. Its bytes can be lost, but it is no session.
+    private let isDirect: Bool
 
-    package init() {}
+    package init(isDirect: Bool = false) { self.isDirect = isDirect }
 
     /// The losses that their clients cannot have noticed.
     var count: Int { lost + notOpened.count }
@@ -47,8 +51,9 @@ package struct UploadLosses: Sendable {
     /// Why a command that succeeded has failed; nil if it has not. After a reset, a command can fall back to any other
     /// session, even of another endpoint.
     package static func failure(of endpoints: some Collection<Self>) -> (reason: String, connections: Int)? {
-        let accepted: Int = endpoints.reduce(0) { $0 + $1.accepted }
-        if accepted > 0, !endpoints.contains(where: { $0.lastOpened > 0 }) {
+        let tunneled: [Self] = endpoints.filter { !$0.isDirect }
+        let accepted: Int = tunneled.reduce(0) { $0 + $1.accepted }
+        if accepted > 0, !tunneled.contains(where: { $0.lastOpened > 0 }) {
             return ("none of its sessions opened", accepted)
         }
         let lost: Int = endpoints.reduce(0) { $0 + $1.count }
@@ -83,6 +88,8 @@ package final class UploadTracker {
         case finished
     }
 
+    /// Asked if the dial fails. A driver probes each member of its cluster, and does without those that are down.
+    package var isProbe: (() -> Bool)?
     fileprivate var state: State
     private let hasClientExited: () -> Bool
     private let onEvent: (UploadLosses.Event) -> Void
@@ -121,6 +128,7 @@ package final class UploadTracker {
     /// Call it before the client's connection is reset.
     func sessionDidFail(hasClientEnded: Bool = false) {
         switch state {
+        case .dialing where isProbe?() == true: break
         case .dialing(let hasBytes):
             if hasBytes, hasClientExited() { onEvent(.lost) } else if hasBytes, hasClientEnded { onEvent(.notOpened) }
         case .relaying(let relay):

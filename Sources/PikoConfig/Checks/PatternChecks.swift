@@ -20,7 +20,7 @@ extension ServerConfiguration {
             try checker.check(patterns: tenant.endpoints, at: "upstream.tenants[\(index)].endpoints")
         }
         for (index, workload) in workloads.enumerated() {
-            try checker.check(patterns: workload.reach, at: "workloads[\(index)].reach")
+            try checker.check(clientPatterns: workload.reach, at: "workloads[\(index)].reach")
             try checker.check(patterns: workload.serve, at: "workloads[\(index)].serve")
         }
     }
@@ -108,6 +108,23 @@ struct PatternChecker {
                 throw .expected("a name, with an optional * at its end", at: key, got: text)
             }
             try checkIsNoHostName(text, at: key)
+        }
+    }
+
+    /// For what clients may reach, which can also be one target of a network listener.
+    func check(clientPatterns: [String], at key: String) throws(ConfigurationError) {
+        for text in clientPatterns {
+            let path: String = String(text.drop { $0 != "/" }.dropFirst())
+            guard Self.isNetworkTarget(path) || path.hasSuffix(":*") else {
+                try check(patterns: [text], at: key)
+                continue
+            }
+
+            let endpoint: String = EndpointName.withoutRoute(text)
+            guard NetworkTarget(path) != nil, EndpointName.isValid(endpoint) else {
+                throw .expected("one endpoint, host and port, such as acme/db.corp:5432", at: key, got: text)
+            }
+            try checkIsNoHostName(endpoint, at: key)
         }
     }
 

@@ -28,6 +28,13 @@ extension ForwardConfiguration {
         .init("to", \.target, .networkTarget, ForwardPortConfiguration.targetHelp)
     }
 
+    /// `--except` of `piko forward network`.
+    public static var exceptFlag: ConfigurationKey<Self> {
+        .init(
+            "except", \.exceptions, .texts(NetworkExceptions.expected, NetworkExceptions.isValid).neverEmpty(),
+            "Hosts that the command reaches on its own network, such as warehouse.internal:5432,localhost.")
+    }
+
     private static var connectKeys: [ConfigurationKey<ForwardConnectConfiguration>] {
         let keys: [ConfigurationKey<ForwardConnectConfiguration>] = [
             .init(

@@ -13,7 +13,9 @@ extension WorkloadConfiguration {
             .init("issuer", \.issuer, .text, "Issuer of its tokens (iss), such as https://gitlab.com."),
             .init("audience", \.audience, .text, "Required audience of its tokens (aud), such as the server's URL."),
             .init("subjects", \.subjects, .texts, "Accepted subjects (sub). They are exact: no patterns."),
-            .init("reach", \.reach, endpoints, "Endpoints that it can use as a client, such as db-orders or db-*."),
+            .init(
+                "reach", \.reach, endpoints,
+                "Endpoints or targets that it can use as a client, such as db-orders, db-* or acme/db.corp:5432."),
             .init("serve", \.serve, endpoints, "Endpoints that it can serve as an agent."),
             .init(
                 "jwks.endpoint", \.keySetURL, .text.neverEmpty("an http, https or file URL"),

@@ -129,7 +129,8 @@ final class ServerPhases: RequestPhases {
             return .forwardConnection
         }
         client.request.tcp = TCPClientHandshake(head, from: client, refusals: server.node.refusals.tcp)
-        return .site
+        // A token for one target also permits the probe, so that must never reach an agent.
+        return client.request.tcp?.target == .probe ? .nowhere(.notFound) : .site
     }
 
     func openSession(for client: ClientConnection, head: RequestHead) -> SessionOpening {

@@ -11,6 +11,8 @@ public struct AccessAttempt {
     public let address: NumericAddress?
     /// The endpoint or route that a token must permit.
     let scope: String
+    /// nil unless the client asks a network listener for one.
+    let target: NetworkTarget?
     /// The client has connected to a public port that needs no token.
     public var isAtOpenPort = false
 
@@ -19,6 +21,7 @@ public struct AccessAttempt {
         site = resolution.site
         isTCP = resolution.speaks != .http
         scope = resolution.scope
+        target = resolution.speaks == .network ? ReservedPath.parseNetworkPath(head.pathAndQuery)?.target : nil
         self.address = address
     }
 
@@ -59,6 +62,7 @@ public struct AccessEvaluator<Lookup: RevocationLookup> {
     private func denialReason(for grant: TokenGrant?) -> DenialReason? {
         var principal = Principal(grant, from: attempt.address)
         principal.isAtOpenPort = attempt.isAtOpenPort
+        principal.target = attempt.target
         return Permissions.denialReason(
             for: principal, using: attempt.scope, by: rule, workloads: workloads, revocations: revocations, now: now)
     }

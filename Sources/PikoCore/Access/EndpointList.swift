@@ -25,12 +25,13 @@ public struct EndpointList: Sendable {
     ) {
         let named = ServiceAdvertisement.allowEntryHashes(admitting: grant)
         let anonymous = ServiceAdvertisement.allowEntryHashes(admitting: nil)
-        let principal = Principal(grant, from: address)
+        var principal = Principal(grant, from: address)
 
         var rows: Set<Row> = []
         for (endpoint, offers) in online.merging(offline, uniquingKeysWith: { first, _ in first }) {
             let own = EndpointRules(for: endpoint, by: rules)
             for offer in offers {
+                principal.target = offer.service == .network ? .probe : nil
                 // An endpoint that only `everyone` allows is not listed: its secret name may be its only protection.
                 guard let rule = own.matchForNonHTTPClient(isUDP: offer.service == .udp).rule,
                     Permissions.denialReason(
@@ -39,7 +40,8 @@ public struct EndpointList: Sendable {
                         == nil,
                     !rule.admitsEveryone
                         || rule.admitsExplicitly(grant)
-                            && (grant.identity != nil || workloads.permits(grant, toReach: endpoint)),
+                            && (grant.identity != nil
+                                || workloads.permits(grant, toReach: endpoint, target: principal.target)),
                     grant.bearer.tenant.map({ revocations.isEndpoint(endpoint, ownedByTenant: $0) }) ?? true,
                     offer.admitsClient(withHashes: rule.admitsEveryone ? anonymous : named)
                 else { continue }

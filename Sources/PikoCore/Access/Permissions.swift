@@ -24,6 +24,8 @@ public struct Principal: Sendable {
     public var names: [PrincipalName]?
     /// Whether the client has connected to a public port that needs no token (`ServerConfiguration.hasOpenPorts`).
     public var isAtOpenPort = false
+    /// What the client asks a network listener for. Its grant may name just that.
+    public var target: NetworkTarget?
 
     public init(_ grant: TokenGrant?, from address: NumericAddress? = nil, isConnected: Bool = false) {
         self.grant = grant
@@ -207,7 +209,7 @@ public struct Permissions: Sendable {
 
         // A request without an endpoint passes here, because routing gives it a clearer error.
         guard grant.identity == nil, !endpoint.isEmpty else { return }
-        guard workloads.permits(grant, toReach: endpoint) else { throw .otherToken }
+        guard workloads.permits(grant, toReach: endpoint, target: principal.target) else { throw .otherToken }
         if let tenant = grant.bearer.tenant, !revocations.isEndpoint(endpoint, ownedByTenant: tenant) {
             throw .otherToken
         }

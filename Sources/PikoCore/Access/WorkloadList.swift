@@ -39,10 +39,12 @@ public struct WorkloadList: Sendable {
 
     public subscript(identity: WorkloadIdentity) -> WorkloadConfiguration? { entries[identity] }
 
-    /// Whether any token permits a client to use an endpoint.
-    func permits(_ grant: TokenGrant, toReach endpoint: String) -> Bool {
-        guard grant.bearer.workload != nil else { return grant.permits(endpoint) }
-        return Self.matches(endpoint, patterns: entry(of: grant)?.reach ?? [])
+    /// Whether any token permits a client to use an endpoint, or at least this target of it.
+    func permits(_ grant: TokenGrant, toReach endpoint: String, target: NetworkTarget? = nil) -> Bool {
+        let reach: [String]? = grant.bearer.workload == nil ? nil : entry(of: grant)?.reach ?? []
+        if reach.map({ Self.matches(endpoint, patterns: $0) }) ?? grant.permits(endpoint) { return true }
+        guard let target else { return false }
+        return (reach ?? grant.endpoints).contains { target.isGranted(by: $0, at: endpoint) }
     }
 
     /// Whether a workload may serve an endpoint. A nil endpoint stands for a shared connection.

@@ -34,12 +34,20 @@ public struct NetworkTarget: Hashable, Sendable, CustomStringConvertible {
 
     public static let expected = "host:port, such as db.corp:5432 or [fd00::7]:443"
 
+    /// For asking a node about a network listener without a target in mind. The name cannot exist (RFC 2606).
+    public static let probe: NetworkTarget = NetworkTarget(host: .name("piko.invalid"), port: 1)!
+
     public let host: Host
     public let port: UInt16
 
     /// - Parameter host: a name, or an address without brackets.
     public init?(host: some StringProtocol, port: UInt16) {
-        guard let host = Host(host), port > 0 else { return nil }
+        guard let host = Host(host) else { return nil }
+        self.init(host: host, port: port)
+    }
+
+    public init?(host: Host, port: UInt16) {
+        guard port > 0 else { return nil }
         self.host = host
         self.port = port
     }
@@ -59,6 +67,23 @@ public struct NetworkTarget: Hashable, Sendable, CustomStringConvertible {
         let hasBrackets = head.first == "[" && head.last == "]"
         guard hasBrackets == head.contains(":") else { return nil }
         return (hasBrackets ? head.dropFirst().dropLast() : head, port)
+    }
+
+    /// Whether an entry of a token or of a workload's `reach`, such as `acme/db.corp:5432`, names this target. Each
+    /// such entry also permits the probe of its endpoint.
+    func isGranted(by entry: String, at endpoint: String) -> Bool {
+        guard entry.hasPrefix("\(endpoint)/"), let named = Self(entry.dropFirst(endpoint.count + 1)) else {
+            return false
+        }
+        return named == self || self == .probe
+    }
+
+    /// Without brackets.
+    public var hostText: String {
+        switch host {
+        case .name(let name): name
+        case .address(let address): address.description
+        }
     }
 
     public var description: String {

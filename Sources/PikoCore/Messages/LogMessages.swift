@@ -514,6 +514,28 @@ extension Message {
             "the command did not connect to the forward: pass {host} and {port} in its arguments",
             "The command did not connect to the forward: pass `{host}` and `{port}` in its arguments.",
             fix: "Add the client's options for its server, such as `-h {host} -p {port}`."),
+        .warning(
+            "refused a connection to a local database",
+            "Refused a connection to {path}, a database of this machine. Give the client the customer's host.",
+            fix: "Name a host, as in `psql -h db.corp`. For this machine, use `-h localhost` with `--except`."),
+        .warning(
+            "refused an address that /etc/hosts has for several hosts",
+            "Refused a connection to {addr}: `/etc/hosts` has this address for {hosts}, so the host is unknown.",
+            fix: "Remove the customer's names from `/etc/hosts`, or give each its own address."),
+        .warning(
+            "refused the connections of a process that cannot be inspected",
+            "Process {pid} cannot be inspected, so its connections fail.",
+            fix: "Run it as the forward's user, from a readable file, and dumpable. Or use `piko forward proxy`."),
+        .warning(
+            "excepted target not reached", "Cannot reach {target} on this machine's network.",
+            fix: "Correct `--except`, or start the service."),
+        .warning(
+            "no stand-in for a target", "The forward has no address or port left for {target}.",
+            fix: "Raise `ulimit -n`. One command can use 65,535 hosts."),
+        .warning(
+            "dropped a connection that cannot be told from a stranger's",
+            "Dropped a closed connection to {target}, because another process connected to its port at the same time.",
+            fix: "Run the command again. Stop the program that scans this machine's loopback ports."),
         .error(
             "standard input and output not opened", "Standard input and output cannot be opened.",
             fix: "Connect both to a pipe, a socket or a terminal."),

@@ -23,6 +23,6 @@ extension Refusal {
 
 extension ForwardConfiguration {
     fileprivate var hasSeveralEndpoints: Bool {
-        !proxy.addr.isEmpty || ports.contains { $0.endpointID != ports[0].endpointID }
+        !proxy.addr.isEmpty || !networkEndpoint.isEmpty || ports.contains { $0.endpointID != ports[0].endpointID }
     }
 }

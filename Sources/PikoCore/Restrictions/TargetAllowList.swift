@@ -41,7 +41,7 @@ public struct TargetAllowList: Sendable {
             switch (hosts, host) {
             case (.exact(let own), _): own == host
             case (.below(let suffix), .name(let name)): name.hasSuffix(suffix)
-            case (.block(let block), .address(let address)): block.contains(address) && !address.isSpecial
+            case (.block(let block), .address(let address)): block.contains(address)
             case (.below, .address), (.block, .name): false
             }
         }
@@ -75,6 +75,12 @@ public struct TargetAllowList: Sendable {
     }
 
     private func permits(host: NetworkTarget.Host, port: UInt16) -> Bool {
+        guard case .address(let address) = host, address.isSpecial else { return covers(host: host, port: port) }
+        return entries.contains { if case .exact(host) = $0.hosts { $0.ports.contains(port) } else { false } }
+    }
+
+    /// Unlike in `permits`, a block also matches special addresses.
+    func covers(host: NetworkTarget.Host, port: UInt16) -> Bool {
         entries.contains { $0.ports.contains(port) && $0.matches(host) }
     }
 

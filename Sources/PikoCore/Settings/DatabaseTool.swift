@@ -71,7 +71,7 @@ enum DatabaseTool {
             let options = zip([""] + arguments, arguments).prefix { $0.hasPrefix("-") || $1.hasPrefix("-") }.map(\.1)
             if let option = options.first(where: ["-c", "--cluster"].contains) {
                 return "\(option) would dial the addresses that the cluster advertises, not the endpoint: "
-                    + "remove it, and forward to the node that has the key"
+                    + "remove it, and forward to the node that has the key; or use 'piko forward network'"
             }
             return options.contains("-s") ? localSocket : nil
         case .mysql, .mysqlClient: return bypassOfMySQL(by: arguments, of: address, userOptions: userOptions)

@@ -4,7 +4,7 @@
 /// A client program that runs as long as its forward.
 public struct ForwardChildCommand: Equatable, Sendable {
     /// The program and its arguments; not empty. Bytes, because file names need not be UTF-8.
-    private let words: [[UInt8]]
+    public let words: [[UInt8]]
 
     public init?(_ words: [[UInt8]]) {
         guard !words.isEmpty else { return nil }

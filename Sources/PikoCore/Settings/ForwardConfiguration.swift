@@ -11,6 +11,10 @@ public struct ForwardConfiguration: Equatable, Sendable {
     public var command: ForwardChildCommand?
     /// `--to`: the target of the command line's endpoints, which are network listeners.
     public var target: NetworkTarget?
+    /// The network listener that gets all connections of the command. Empty: none.
+    public var networkEndpoint: String = ""
+    /// `--except`: the entries of `NetworkExceptions`.
+    public var exceptions: [String] = []
     public var proxy = ForwardProxyConfiguration()
     /// Limits the replies on UDP ports that other machines can reach.
     public var amplificationLimits = true

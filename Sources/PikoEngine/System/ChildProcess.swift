@@ -59,6 +59,15 @@ public struct ChildProcess: Sendable {
         return try spawn(words, from: nil, adding: variables, options: options)
     }
 
+    /// Like `runInForeground`. The program's socket calls wait for a `SocketInterceptor` that watches the listener.
+    package static func runIntercepted(_ words: [[UInt8]]) throws(EngineError) -> (ChildProcess, listener: Int32) {
+        let arguments: [UInt8] = terminated(words)
+        var listener: Int32 = -1
+        let id: Int32 = cuv_intercept_start_child(arguments, arguments.count, &listener)
+        try EngineError.check(id)
+        return (ChildProcess(id: id, output: nil), listener)
+    }
+
     private static func spawn(
         _ words: [[UInt8]], from path: String?, adding variables: [String: String], options: cuv_child_options
     ) throws(EngineError) -> ChildProcess {

@@ -25,6 +25,7 @@ extension ClientConnection: PolicyInput {
     package var principal: Principal {
         var principal = Principal(request.checked?.grant, from: request.client.verified, isConnected: true)
         principal.isAtOpenPort = isAtOpenPort
+        principal.target = request.tcp?.target
         return principal
     }
 

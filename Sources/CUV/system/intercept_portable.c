@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: MIT
+// Other systems cannot intercept calls without privileges. The probe says so, and nothing else is called. Any thread.
+#include <uv.h>
+
+#include "intercept.h"
+
+const struct cuv_call_errors cuv_call_errors = {.refused = UV_ECONNREFUSED, .no_buffers = UV_ENOBUFS};
+
+#if !CUV_INTERCEPTS
+#pragma GCC diagnostic ignored "-Wunused-parameter"
+
+cuv_intercept_support cuv_intercept_probe(void) { return CUV_INTERCEPT_OTHER_SYSTEM; }
+int32_t cuv_intercept_start_child(const uint8_t *words, size_t words_size, int *listener) { return UV_ENOSYS; }
+
+cuv_interceptor *cuv_interceptor_new(
+    cuv_loop *loop, void (*on_call)(void *ctx, const cuv_call *), void *ctx, int *error) {
+    *error = UV_ENOSYS;
+    return NULL;
+}
+
+int cuv_interceptor_watch(cuv_interceptor *interceptor, int listener) { return UV_ENOSYS; }
+void cuv_interceptor_free(cuv_interceptor *interceptor) {}
+
+uint64_t cuv_interceptor_find_sender(
+    cuv_interceptor *interceptor, const cuv_address *sender, const cuv_address *local, bool is_udp) {
+    return 0;
+}
+
+bool cuv_call_has_socket(const cuv_call *call) { return false; }
+void cuv_call_continue(cuv_interceptor *interceptor, const cuv_call *call) {}
+void cuv_call_fail(cuv_interceptor *interceptor, const cuv_call *call, int error) {}
+
+int cuv_call_redirect(cuv_interceptor *interceptor, const cuv_call *call, const cuv_address *to, uint32_t mark) {
+    return UV_ENOSYS;
+}
+
+void cuv_call_receive_reply(
+    cuv_interceptor *interceptor, const cuv_call *call, const cuv_call *sent, const cuv_address *actual) {}
+#endif

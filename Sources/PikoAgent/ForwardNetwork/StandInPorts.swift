@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: MIT
+// The TCP connections of `piko forward network`: holds each connect while its session opens, redirects it to a loopback
+// port of its target, and joins the connection that arrives there with the session. Loop-confined.
+
+import PikoClient
+import PikoCore
+import PikoEngine
+import PikoProxy
+
+final class StandInPorts {
+    typealias Call = SocketInterceptor.Call
+    private typealias SocketID = SocketInterceptor.SocketID
+    private typealias Machine = HeldConnectStateMachine<Call>
+
+    /// What a port stands in for.
+    struct Key: Hashable {
+        let target: NetworkTarget
+        let isExcepted: Bool
+        /// A socket with IPV6_V6ONLY cannot connect to an IPv4 address.
+        let needsIPv6: Bool
+    }
+
+    private struct Port {
+        let listener: Listener
+        let address: SocketAddress
+        let mark: UInt32
+    }
+
+    /// A socket whose connection has not arrived yet.
+    private final class Pending {
+        let key: Key
+        let firstCall: Call
+        let session: ForwardedConnection
+        var machine: Machine
+        var timer: Timer?
+        /// nil unless the hold has expired.
+        var member: SilentMember?
+
+        init(key: Key, firstCall: Call, on loop: EventLoop) {
+            self.key = key
+            self.firstCall = firstCall
+            session = ForwardedConnection(awaitingClientOn: loop)
+            machine = Machine(now: loop.now)
+        }
+    }
+
+    /// How long closed connections wait for others that could be mistaken for them.
+    private static let settlingTime: TimeAmount = .milliseconds(20)
+
+    private unowned let owner: NetworkForward
+    private let interceptor: SocketInterceptor
+    private let loop: EventLoop
+    private var ports: [Key: Port] = [:]
+    private var pending: [SocketID: Pending] = [:]
+    /// The sockets that have had their session. The system answers their further connects, usually with EISCONN.
+    private var served: RecentValues<SocketID, Bool> = RecentValues(capacity: 65_536)
+    /// Connections whose clients closed them before they were accepted. They may hold a whole upload.
+    private var orphans: [Key: [Connection]] = [:]
+    private var settlingTimer: Timer?
+    private var isClosed: Bool = false
+
+    init(owner: NetworkForward, interceptor: SocketInterceptor, on loop: EventLoop) {
+        self.owner = owner
+        self.interceptor = interceptor
+        self.loop = loop
+    }
+
+    var hasOrphans: Bool { !orphans.isEmpty }
+
+    /// Open connections continue.
+    func close() {
+        isClosed = true
+        for port in ports.values { port.listener.close() }
+        ports = [:]
+        settleOrphans()
+        settlingTimer = nil
+        for socket in Array(pending.values) { handle(socket) { machine, _ in machine.cancel() } }
+    }
+
+    // MARK: Calls
+
+    func connect(_ call: Call, to key: Key) {
+        guard !isClosed else { return interceptor.fail(call, with: SocketInterceptor.connectionRefused) }
+        if let earlier = pending[call.socket] {
+            if earlier.key.target == key.target {
+                return handle(earlier) { $0.callReceived(call, from: call.thread, now: $1) }
+            }
+            // Its connection may be in the backlog, and the system then fails this call.
+            if earlier.machine.isReleased { return redirect(call, to: key) }
+            handle(earlier) { machine, _ in machine.cancel() }
+        }
+        guard served[call.socket] == nil else { return redirect(call, to: key) }
+
+        let socket: Pending = Pending(key: key, firstCall: call, on: loop)
+        pending[call.socket] = socket
+        socket.timer = Timer(on: loop) { [unowned self, unowned socket] in
+            if !socket.machine.isReleased { socket.member = owner.holdDidExpire(for: key) }
+            handle(socket) { $0.timedOut(now: $1) }
+        }
+        socket.session.onDialResult = { [weak self, weak socket] isOpen in
+            guard let socket else { return }
+            if isOpen { self?.owner.didReach(key) }
+            if !isOpen, !socket.machine.isReleased { self?.owner.didRefuseConnect(to: key) }
+            self?.handle(socket) { isOpen ? $0.dialSucceeded(now: $1) : $0.dialFailed() }
+        }
+        handle(socket) { $0.callReceived(call, from: call.thread, now: $1) }
+        owner.open(socket.session, to: key)
+    }
+
+    private func handle(_ socket: Pending, _ event: (inout Machine, _ now: Deadline) -> Machine.Action) {
+        switch event(&socket.machine, loop.now) {
+        case .none: break
+        case .release(let calls): for call in calls { redirect(call, to: socket.key) }
+        case .refuse(let calls): for call in calls { interceptor.fail(call, with: SocketInterceptor.connectionRefused) }
+        case .abandon: served[socket.firstCall.socket] = true
+        }
+
+        guard let deadline = socket.machine.deadline else {
+            remove(socket)
+            return socket.session.abort()
+        }
+        socket.timer?.arm(deadline - loop.now)
+    }
+
+    private func remove(_ socket: Pending) {
+        socket.timer = nil
+        socket.session.onDialResult = nil
+        pending[socket.firstCall.socket] = nil
+    }
+
+    private func redirect(_ call: Call, to key: Key) {
+        do throws(EngineError) {
+            let port: Port = if let open = ports[key] { open } else { try openPort(for: key) }
+            if let error = interceptor.redirect(call, to: port.address, mark: port.mark) {
+                owner.reportUnreadable(call, error: error)
+            }
+        } catch {
+            interceptor.fail(call, with: SocketInterceptor.noBuffers)
+            owner.reportNoStandIn(for: key.target.description, error: error)
+        }
+    }
+
+    private func openPort(for key: Key) throws(EngineError) -> Port {
+        func listen(at address: NumericAddress) throws(EngineError) -> Listener {
+            try Listener.listen(at: SocketAddress(address), backlog: 4096, shared: false, on: loop) { [unowned self] in
+                accept($0, for: key)
+            }
+        }
+
+        guard let own = owner.router.standIns.portAddress(for: key.target.host) else { throw .limit }
+        // Many containers have no ::1.
+        let preferred: Listener? = key.needsIPv6 ? try? listen(at: NumericAddress(high: 0, low: 1)) : nil
+        let listener: Listener = if let preferred { preferred } else { try listen(at: own) }
+        let address: SocketAddress = listener.address ?? SocketAddress(own)
+
+        let mark: UInt32 = owner.router.standIns.addPort(at: AddressAndPort(address), for: key.target)
+        let port: Port = Port(listener: listener, address: address, mark: mark)
+        ports[key] = port
+        return port
+    }
+
+    // MARK: Connections
+
+    /// Any process of this machine can connect to a port, so the system is asked whose socket it is.
+    private func accept(_ client: Connection, for key: Key) {
+        guard let peer = client.peerAddress, let local = ports[key]?.address,
+            let id = interceptor.socket(at: peer, sendingTo: local)
+        else { return acceptOrphan(client, for: key) }
+
+        if let socket = pending[id], socket.machine.isReleased {
+            if socket.key.target == key.target { return join(client, with: socket) }
+            handle(socket) { machine, _ in machine.cancel() }
+        }
+        guard served[id] != nil else { return client.abort() }
+
+        // The socket was disconnected and connects again, or its first session has timed out.
+        let session: ForwardedConnection = ForwardedConnection(awaitingClientOn: loop)
+        owner.open(session, to: key)
+        owner.join(client, with: session, to: key, member: nil)
+    }
+
+    private func join(_ client: Connection, with socket: Pending) {
+        remove(socket)
+        served[socket.firstCall.socket] = true
+        owner.join(client, with: socket.session, to: socket.key, member: socket.member)
+    }
+
+    /// The released sockets that their callers have closed. The connection of each is an orphan.
+    private func closedSockets(of key: Key) -> [Pending] {
+        pending.values.filter { $0.key == key && $0.machine.isReleased && !$0.firstCall.hasSocket }
+    }
+
+    private func acceptOrphan(_ client: Connection, for key: Key) {
+        guard orphans[key] != nil || !closedSockets(of: key).isEmpty else { return client.abort() }
+        orphans[key, default: []].append(client)
+        settlingTimer = settlingTimer ?? Timer(on: loop) { [unowned self] in settleOrphans() }
+        if settlingTimer?.isArmed == false { settlingTimer?.arm(Self.settlingTime) }
+    }
+
+    /// An orphan has no owner that the system could name. If there are more of them than the command has closed, one is
+    /// a stranger's, and none is served.
+    private func settleOrphans() {
+        for (key, clients) in exchange(&orphans, with: [:]) {
+            let closed: [Pending] = closedSockets(of: key)
+            guard clients.count > closed.count else {
+                for (client, socket) in zip(clients, closed) { join(client, with: socket) }
+                continue
+            }
+            for client in clients { client.abort() }
+            for socket in closed { handle(socket) { machine, _ in machine.cancel() } }
+            if !closed.isEmpty { owner.reportLoss(to: key.target) }
+        }
+    }
+}
