@@ -305,7 +305,8 @@ def test_a_slow_client_gets_the_whole_response_before_a_close(piko, authority, s
 @pytest.mark.parametrize(("kind", "rate"), [("tcp", 20_000), ("unix", 20_000), ("stdio", 20_000), ("unix", 0)])
 def test_a_client_gets_the_rest_of_a_closed_service_unless_it_stops_reading(piko, site, kind, rate):
     """The distance makes the window grow, so the forward holds the whole rest when the client's bytes cause a reset."""
-    response, quick = JOB * 10, 8_400_000
+    # The pipe of standard output takes 1 MiB more out of the forward.
+    response, quick = JOB * (11 if kind == "stdio" else 10), 8_400_000
 
     def respond(conn):
         conn.send(response)

@@ -14,9 +14,9 @@
 #include "system/system.h"
 
 enum {
-    SPANS = 32,               // maximum number of spans per system call
-    BULK_BYTES = 1 << 20,     // a direction that has carried this much gets a larger pipe
-    PIPE_BYTES = 256 << 10,   // one read from the network; all pipes of a user share 64 MiB
+    SPANS = 32,             // maximum number of spans per system call
+    BULK_BYTES = 1 << 20,   // a direction that has carried this much gets a larger pipe
+    PIPE_BYTES = 1 << 20,   // the most that Linux allows an ordinary user; with 256 KiB, a download costs twice the CPU
 };
 
 typedef struct stdio_stream {
