@@ -5,13 +5,14 @@ import contextlib
 import os
 import pathlib
 import signal
+import socket
 import subprocess
 import time
 from collections.abc import Iterator
 
 import pytest
 from harness.piko import Piko, binary
-from harness.usage import PATIENCE
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.service import Connection, Service, reply
 from peer.wire import readable
@@ -75,6 +76,30 @@ def test_a_program_can_finish_its_input_after_the_service_has_gone(command: list
                 forward.stdin.write(REQUEST + bytes(100_000_000))  # the time limit of the test ends a write that hangs
             forward.communicate(timeout=PATIENCE)
             assert forward.returncode == 1
+        finally:
+            forward.kill()
+
+
+def test_a_service_that_half_closes_first_gets_the_whole_input(command: list[str], service: Service) -> None:
+    body, received = os.urandom(5_000_000), []
+
+    def read_after_the_end(conn: Connection, head: object) -> None:
+        conn.sock.shutdown(socket.SHUT_WR)
+        time.sleep(1.5)
+        received.append(conn.read_body(head).body)
+
+    service.fresh(read_after_the_end)
+    request = http1.head_bytes("PUT / HTTP/1.0", [("Content-Length", str(len(body)))]) + body
+    subprocess.run(command, input=request, stdout=subprocess.PIPE, timeout=PATIENCE, check=True)
+    eventually(lambda: received == [body])
+
+
+def test_it_exits_after_the_service_has_closed_although_its_input_stays_open(command: list[str]) -> None:
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as forward:
+        try:
+            forward.stdin.write(REQUEST)
+            assert forward.stdout.read().endswith(BODY)
+            assert forward.wait(PATIENCE) == 0
         finally:
             forward.kill()
 
