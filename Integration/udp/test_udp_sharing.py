@@ -12,6 +12,7 @@ from harness.piko import Node, Piko
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
+from peer.link import Link
 from peer.wire import address
 from support.udp import answer, echo, start_forward, udp
 
@@ -54,6 +55,18 @@ def test_a_client_continues_at_another_node_when_its_shared_connection_breaks(pi
         entry.checked = True
         piko.server("--cluster.join", home.gossip, "--proxy.bind-addr", entry.proxy)
         answer(client, port, b"after")
+
+
+@pytest.mark.plain("the link is a bare relay")
+def test_a_lone_query_is_answered_after_the_shared_connection_has_died_silently(piko: Piko) -> None:
+    node, port = piko.server(), free_port()
+    with echo() as (service, _), Link(node.proxy) as link, udp() as first, udp() as second:
+        piko.agent("udp", node, "game", service)
+        start_forward(piko, port, f"http://{link.addr}")
+        answer(first, port, b"before")
+        link.forget()
+        second.sendto(b"once", ("127.0.0.1", port))
+        assert second.recv(100) == b"once"
 
 
 @pytest.mark.long

@@ -139,6 +139,7 @@ public final class EndpointSession: ConnectionHandler {
 
     func suspect(_ stalled: SharedEndpointConnection, silentFor silence: TimeAmount) {
         if stalled === shared { resumable?.suspectPath(silentFor: silence) }
+        if settings.service == .udp, stalled === attempt?.shared { perform(.timeOutAttempt) }
     }
 
     private func perform(_ action: Machine.Action) {
@@ -229,6 +230,7 @@ public final class EndpointSession: ConnectionHandler {
         case .stream(_, let agent):
             guard let session = shared?.session else { return attemptDidFail(.unread, cause: .transport(.closed)) }
             shared?.recordUse()
+            if settings.service == .udp { session.checkPeer() }
             if upgrade == .open, earlyBytes != nil { request.handshake.agentForEarlyBytes = agent }
             dial = WebSocketDial.dial(request, inForwardSession: session) { [self] in attemptDidEnd($0) }
             // A connection reports its end only after all of its streams, whose sessions must not try it one by one.
