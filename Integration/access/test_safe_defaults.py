@@ -88,7 +88,8 @@ def test_a_proxy_does_not_publish_a_port_without_authentication(piko, service, f
         headers, is_served = [("X-Forwarded-For", clients)], is_local or bool(flags)
         client = get(node, "web", headers=headers)
         agent = fetch(node.upstream, "web", "/piko/v1/upstream/web", host="localhost", headers=headers)
-        assert client.status == (200 if is_served else 403), clients
+        operator = fetch(node.admin, "", "/status/upstream/endpoints", host="localhost", headers=headers)
+        assert client.status == operator.status == (200 if is_served else 403), clients
         assert [b"run 'piko server init'" in answer.body for answer in (client, agent)] == [not is_served] * 2, clients
 
 

@@ -44,7 +44,11 @@ final class AdminPort {
         let names = ["localhost", "svc", "local"] + (admin.advertiseAddr.map { [$0.host] } ?? []) + admin.hosts
         let isLocalOnly: Bool = !configuration.insecure && !configuration.authenticatesOperators
         let hosts = AdminHostAllowlist(names: ServedHosts(names), coverMetrics: isLocalOnly || !admin.hosts.isEmpty)
+        let machine: TrustedProxies? = isLocalOnly ? LocalMachine.current.proxies : nil
         server.refusal = { request, head in
+            if machine?.forwardsOtherHost(head.fields) == true, !request.isHealthCheck {
+                return .error(403, message: HandshakeRefusal.otherMachine.text.description)
+            }
             guard let host = head.host, !hosts.accepts(host, for: request) else { return nil }
             return .error(421, message: "host not served: name it in admin.hosts")
         }
