@@ -59,7 +59,7 @@ def section_of(row):
         return RIVALS
     if row.startswith("scale"):
         return None
-    sections = {"wan-lanes": None, "calls": CALLS, "defaults": DEFAULTS, "capacity": CAPACITY}
+    sections = {"wan-lanes": None, "resume-cpu": None, "calls": CALLS, "defaults": DEFAULTS, "capacity": CAPACITY}
     return sections.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 

@@ -276,7 +276,8 @@ def resume(plan):
                     wait_stream(stage, chain.port, reverse)
                 samples = alternate(
                     plan, stage, chains, lambda one, r=reverse: load.iperf3(one.port, 2 * plan.seconds, r))
-                figure = Figure("resume", f"TCP {direction}{distance}, with vs. without session resumption: {work}",
+                figure = Figure("resume" if relay else "resume-cpu",
+                                f"TCP {direction}{distance}, with vs. without session resumption: {work}",
                                 unit, limit, relay is None)
                 figures.append(fill(figure, samples, quantity, "plain"))
     return figures

@@ -199,7 +199,7 @@ enum SharedKeys {
     static func streamWindow<Root>(_ keyPath: WritableKeyPath<Root, Int>) -> ConfigurationKey<Root> {
         ConfigurationKey(
             "stream.max_window_size", keyPath, .integer(0...Int(UInt32.max)),
-            "No effect: stream windows grow automatically. Accepted for compatibility with andydunstall/piko."
+            "No effect: stream windows grow automatically. Accepted for compatibility with Go Piko."
         ).with(.noEffect)
     }
 
