@@ -94,7 +94,8 @@ def test_a_service_that_half_closes_first_gets_the_whole_input(command: list[str
     eventually(lambda: received == [body])
 
 
-def test_it_exits_after_the_service_has_closed_although_its_input_stays_open(command: list[str]) -> None:
+def test_it_exits_after_the_service_has_ended_although_its_input_stays_open(command: list[str], service: Service) -> None:
+    service.fresh(lambda conn, _: (conn.reply(200, BODY), conn.sock.shutdown(socket.SHUT_WR)))
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as forward:
         try:
             forward.stdin.write(REQUEST)
