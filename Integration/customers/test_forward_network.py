@@ -101,11 +101,12 @@ def test_a_silent_member_holds_the_connect_for_a_second_and_then_resets_it(netwo
 
 
 @pytest.mark.parametrize(("steps", "status"), [
-    ("beside = socket.create_connection(('two.corp', 7001)); send()", 0),
+    ("beside = socket.create_connection(('two.corp', 7001)); talk(beside); send()", 0),
     ("send(wait=1); ask('two.corp', 7001)", 0),
+    ("beside = socket.create_connection(('two.corp', 7001)); send(wait=1)", 1),
     ("ask('two.corp', 7001); send()", 1),
     ("send(wait=1); ask('two.corp', 7000)", 1),
-], ids=["monitor", "failover", "one way", "another service"])
+], ids=["monitor", "failover", "no member responds", "one way", "another service"])
 def test_bytes_for_a_silent_member_are_lost_unless_a_driver_has_only_probed_it(networks, steps, status):
     member = silent_member(networks)
     networks.store("acme", "10.2.0.12", 7001)
@@ -121,6 +122,22 @@ def test_bytes_for_a_silent_member_are_lost_unless_a_driver_has_only_probed_it(n
     eventually(lambda: not os.path.exists(f"/proc/{pid}"))
     member.close()
     assert job.wait(30) == status and "one.corp:7001" in job.log, job.log
+
+
+def test_a_session_with_another_target_is_no_retry_of_lost_bytes(networks):
+    member = silent_member(networks)
+    job = networks.start_job(*networks.program("""
+        with socket.create_connection(("one.corp", 7001)) as sock:
+            sock.sendall(b"hello")
+        print(ask("two.corp"))
+        while not os.path.exists("done"):
+            time.sleep(0.05)
+        """))
+    eventually(lambda: "acme" in job.out)
+    member.close()
+    eventually(lambda: "one.corp:7001" in job.log)
+    networks.write("done", "")
+    assert job.wait(30) == 1 and "not acknowledged" in job.log, job.log
 
 
 def test_only_the_named_exceptions_stay_on_this_machine(networks):

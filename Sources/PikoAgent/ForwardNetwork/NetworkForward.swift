@@ -22,7 +22,8 @@ package final class NetworkForward {
     private var parts: (interceptor: SocketInterceptor, nameServer: NameServer, ports: StandInPorts)?
     /// By subject, what was last logged about it. Drivers retry many times a second.
     private var reported: RecentValues<String, String> = RecentValues(capacity: 4096)
-    private var reached: Set<NetworkTarget> = []
+    /// The targets that have sent bytes in a session that has ended.
+    private var responded: Set<NetworkTarget> = []
 
     /// Throws if this system cannot intercept a command's connections. Main thread.
     package static func checkSupport() throws(ConfigurationError) {
@@ -150,13 +151,14 @@ package final class NetworkForward {
     func join(
         _ client: Connection, with session: ForwardedConnection, to key: StandInPorts.Key, member: SilentMember?
     ) {
-        // No endpoint begins with a slash.
-        let peer: String = key.isExcepted ? "/\(key.target)" : port.endpoint
+        // By target, because a session with another target is no retry.
         session.upload = shared.trackUpload(
-            to: peer, seesEarlyBytes: session.readsWhileOpening, isDirect: key.isExcepted)
+            to: "\(key.isExcepted ? "" : port.endpoint)/\(key.target)",
+            seesEarlyBytes: session.readsWhileOpening, isDirect: key.isExcepted)
         if let member {
             session.upload?.isProbe = { [unowned self, unowned session] in
-                member.wasProbed(until: session.clientEndedAt ?? owner.loop.now, reached: reached)
+                member.wasProbed(
+                    until: session.clientEndedAt ?? owner.loop.now, responded: responded.union(owner.respondingTargets))
             }
         }
         session.attach(client)
@@ -166,6 +168,8 @@ package final class NetworkForward {
     func holdDidExpire(for key: StandInPorts.Key) -> SilentMember? {
         key.isExcepted ? nil : SilentMember(key.target, beside: owner.openTargets, now: owner.loop.now)
     }
+
+    func recordResponse(from target: NetworkTarget) { responded.insert(target) }
 
     func didRefuseConnect(to key: StandInPorts.Key) {
         if !key.isExcepted { shared.recordRefusedConnect(to: port.endpoint) }
@@ -179,10 +183,7 @@ package final class NetworkForward {
     }
 
     /// The target's next failure is logged again.
-    func didReach(_ key: StandInPorts.Key) {
-        reported[key.target.description] = nil
-        if !key.isExcepted { reached.insert(key.target) }
-    }
+    func didReach(_ key: StandInPorts.Key) { reported[key.target.description] = nil }
 
     func reportUnreadable(_ call: Call, error: EngineError) {
         guard isNew(error.description, about: "/unreadable") else { return }

@@ -21,8 +21,9 @@ struct SilentMember {
         hadOpenPeer = open.contains(where: isPeer)
     }
 
-    func wasProbed(until end: Deadline, reached: Set<NetworkTarget>) -> Bool {
-        hadOpenPeer || end - connectedAt >= Self.minWait && reached.contains(where: isPeer)
+    /// Only a member's response shows that the protocol has one, which the client can have missed here.
+    func wasProbed(until end: Deadline, responded: Set<NetworkTarget>) -> Bool {
+        responded.contains(where: isPeer) && (hadOpenPeer || end - connectedAt >= Self.minWait)
     }
 
     private func isPeer(_ other: NetworkTarget) -> Bool { other.port == target.port && other.host != target.host }
