@@ -325,6 +325,16 @@ def test_many_threads_reach_their_own_members_while_one_member_is_silent(network
     assert job.wait(30) == 0 and job.out == "300\n"
 
 
+def test_closed_connections_of_a_command_keep_no_memory(networks):
+    printed, _ = networks.python("""
+        for count in (200, 1000):
+            assert all(ask("one.corp") == "acme" for _ in range(count))
+            print(open(f"/proc/{os.getppid()}/status").read().split("RssAnon:")[1].split()[0])
+        """)
+    before, after = map(int, printed)
+    assert after - before < 1000, "KiB"
+
+
 def test_a_session_resumes_after_its_node_has_crashed(networks):
     job = networks.start_job(*networks.program("""
         sock = socket.create_connection(("one.corp", 7000))

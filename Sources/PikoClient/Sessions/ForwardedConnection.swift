@@ -187,6 +187,7 @@ public final class ForwardedConnection: ConnectionHandler {
         self.onEnd = nil
         denial = session?.denial
         session = nil
+        upload = nil  // it retains the relay, whose callback retains this connection
         onEnd?(end)
         if client == nil { onDialResult.take()?(false) }
     }
