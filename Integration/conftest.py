@@ -30,8 +30,9 @@ from harness.tunnel import Tunnel, Web  # noqa: E402
 from peer import wire  # noqa: E402
 from peer.service import Service, reply  # noqa: E402
 
-# A run in the background of a script ignores SIGINT, and so would the forwards that it starts.
+# A run in the background of a script ignores SIGINT and SIGQUIT, and so would the forwards that it starts.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 
 # The beginnings of the names of tests that wait for half a minute to two minutes. They begin first: a run would end
 # with one of them, and idle processors.

@@ -107,9 +107,11 @@ def test_a_name_in_a_command_to_be_copied_stays_one_word(piko):
         return [one["command"] for one in problems if "box-7" in one["command"]]
 
     def machine(number):
-        return FakeAgent(node.upstream, "web", headers=[own, ("x-piko-agent", number)])
+        return FakeAgent(node.upstream, "web", headers=[own, ("x-piko-agent", number), ("x-piko-place", number)])
 
-    with machine("1"), machine("2"):
+    with machine("1"):
+        with pytest.raises(Refused):
+            machine("2")
         script = 'piko() { printf "%s\\n" "$@"; }; ' + eventually(commands)[0]
     words = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=True).stdout.splitlines()
     assert words == ["server", "revoke", name]

@@ -19,7 +19,7 @@ enum {
     SPANS = 32,             // maximum number of spans per system call
     BULK_BYTES = 1 << 20,   // a direction that has carried this much gets a larger pipe
     PIPE_BYTES = 1 << 20,   // the most that Linux allows an ordinary user; with 256 KiB, a download costs twice the CPU
-    PAUSE_MS = 1000,          // after the end of the output, such a pause ends the input too
+    PAUSE_MS = 1000,        // after the end of the output, such a pause ends the input too
 };
 
 typedef struct stdio_stream {
