@@ -206,11 +206,12 @@ stat -c '%n %a' /etc/piko /etc/piko/secret
 def test_the_examples_of_the_readme_end_private(tmp_path, authority):
     section = (ROOT / "README.md").read_text().partition("\n## Examples")[2].partition("\n## ")[0]
     examples = shell_script(section).replace("psql -U postgres", "psql -U postgres <<< 'select version()'")
+    examples = re.sub("mongodump .*", "psql -h db.corp -U postgres -c 'select version()'", examples.replace("27017", "5432"))
     device = "".join(steps("device-fleets")[:2]).replace("piko.example.com", "203.0.113.7")
     out = follow(examples + device + ATTEMPTS, tmp_path, authority, postgres=True)
     attempts = re.findall(r"^tried .*", out, re.MULTILINE)
     assert len(attempts) == 25 and [line for line in attempts if not line.endswith(" 401")] == []
-    assert out.count("the service\n") == 2 and " PostgreSQL " in out
+    assert out.count("the service\n") == 2 and out.count(" PostgreSQL ") == 2
     assert "not in the agent's allow list" in out and out.endswith("/etc/piko 750\n/etc/piko/secret 640\n")
 
 
