@@ -13,7 +13,7 @@ import subprocess
 import time
 
 import pytest
-from harness.blackhole import drop_packets
+from harness.blackhole import drop_packets, pass_packets
 from harness.durations import timed
 from harness.needs import require
 from harness.piko import binary
@@ -85,59 +85,48 @@ def test_a_member_that_is_down_or_not_allowed_refuses_the_connect_with_one_messa
 
 
 @timed(1.0)
-def test_a_silent_member_holds_the_connect_for_a_second_and_then_resets_it(networks, limit):
+def test_a_silent_member_holds_the_connect_for_a_second_and_a_later_failure_is_a_reset(networks, limit):
     member = silent_member(networks)
     job = networks.start_job(*networks.program("""
-        start = time.monotonic()
-        sock = socket.create_connection(("one.corp", 7001))
-        print(time.monotonic() - start, ask("two.corp"))
-        print(outcome(lambda: talk(sock)))
+        sock, start = socket.socket(), time.monotonic()
+        sock.setblocking(False)
+        print(outcome(lambda: sock.connect(("one.corp", 7001))), time.monotonic() - start, ask("two.corp"))
+        sock.setblocking(True)
+        print(outcome(lambda: sock.recv(1)))
         """))
     eventually(lambda: "acme" in job.out)
     member.close()
     assert job.wait(30) == 0
-    seconds, _, end = job.out.split()
-    assert 0.5 < float(seconds) < limit and end == "ECONNRESET"
+    first, seconds, _, end = job.out.split()
+    assert first == "EINPROGRESS" and 0.5 < float(seconds) < limit and end == "ECONNRESET"
 
 
-@pytest.mark.parametrize(("steps", "status"), [
-    ("beside = socket.create_connection(('two.corp', 7001)); talk(beside); send()", 0),
-    ("send(wait=1); ask('two.corp', 7001)", 0),
-    ("beside = socket.create_connection(('two.corp', 7001)); send(wait=1)", 1),
-    ("ask('two.corp', 7001); send()", 1),
-    ("send(wait=1); ask('two.corp', 7000)", 1),
-], ids=["monitor", "failover", "no member responds", "one way", "another service"])
-def test_bytes_for_a_silent_member_are_lost_unless_a_driver_has_only_probed_it(networks, steps, status):
+def test_a_sender_cannot_connect_to_a_silent_member_and_its_fallback_succeeds(networks):
+    silent_member(networks)
+    printed, _ = networks.python("""
+        print(outcome(lambda: socket.create_connection(("one.corp", 7001), timeout=1.5).sendall(b"lost")))
+        print(ask("two.corp"))
+        """)
+    assert "TimeoutError" in printed[0] and printed[-1] == "acme"
+
+
+@pytest.mark.parametrize("interval", [0, 0.3], ids=["once", "restarted by signals"])
+def test_a_member_that_responds_after_the_hold_gets_one_connection_with_all_bytes(networks, interval):
     member = silent_member(networks)
-    networks.store("acme", "10.2.0.12", 7001)
     job = networks.start_job(*networks.program(f"""
-        def send(wait=0):
-            with socket.create_connection(("one.corp", 7001)) as sock:
-                sock.sendall(b"hello")
-                time.sleep(wait)
-        {steps}
-        print(os.getpid())
-        """))
-    pid = eventually(lambda: job.out.endswith("\n") and int(job.out))
-    eventually(lambda: not os.path.exists(f"/proc/{pid}"))
-    member.close()
-    assert job.wait(30) == status and "one.corp:7001" in job.log, job.log
-
-
-def test_a_session_with_another_target_is_no_retry_of_lost_bytes(networks):
-    member = silent_member(networks)
-    job = networks.start_job(*networks.program("""
+        import signal
+        signal.signal(signal.SIGALRM, lambda *_: None)
+        signal.siginterrupt(signal.SIGALRM, False)
+        signal.setitimer(signal.ITIMER_REAL, {interval}, {interval})
+        threading.Timer(1.5, print, ["waiting"]).start()
         with socket.create_connection(("one.corp", 7001)) as sock:
             sock.sendall(b"hello")
-        print(ask("two.corp"))
-        while not os.path.exists("done"):
-            time.sleep(0.05)
+        signal.setitimer(signal.ITIMER_REAL, 0)
         """))
-    eventually(lambda: "acme" in job.out)
-    member.close()
-    eventually(lambda: "one.corp:7001" in job.log)
-    networks.write("done", "")
-    assert job.wait(30) == 1 and "not acknowledged" in job.log, job.log
+    eventually(lambda: job.out)
+    pass_packets(member)
+    assert job.wait(30) == 0, job.log
+    assert member.accept()[0].makefile().read() == "hello" and networks.targets() == ["one.corp:7001"]
 
 
 def test_only_the_named_exceptions_stay_on_this_machine(networks):

@@ -23,11 +23,15 @@ def drop_packets(sock: socket.socket) -> None:
         skip("needs CAP_NET_ADMIN, for a socket filter")
 
 
+def pass_packets(sock: socket.socket) -> None:
+    sock.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
+
+
 @contextlib.contextmanager
 def unresponsive(sock: socket.socket, seconds: float) -> Iterator[None]:
     """Drops the socket's packets during the first seconds of the block."""
     drop_packets(sock)
-    timer = threading.Timer(seconds, sock.setsockopt, (socket.SOL_SOCKET, DETACH_FILTER, 0))
+    timer = threading.Timer(seconds, pass_packets, (sock,))
     timer.start()
     try:
         yield

@@ -132,6 +132,11 @@ public final class Listener {
     /// The number of connections that were closed without an answer because no descriptor was left.
     public var refused: UInt64 { raw.map { cuv_listener_refused($0) } ?? 0 }
 
+    /// While it drops them, clients on this machine keep connecting. Linux only.
+    public func setDropsSYNs(_ drops: Bool) {
+        if let raw { cuv_listener_drop_syns(raw, drops) }
+    }
+
     /// Stops accepting. Connections that are already pending are passed to `onAccept` first, inside this call. Further
     /// calls have no effect.
     public func close(_ onClosed: (() -> Void)? = nil) {

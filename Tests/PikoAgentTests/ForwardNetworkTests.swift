@@ -108,6 +108,8 @@ private func query(_ bytes: [UInt8]) -> DNSQuery? { bytes.withUnsafeBytes { DNSQ
         switch action {
         case .none: "none"
         case .release(let calls): "release \(calls.sorted().joined())"
+        case .stall(let calls): "stall \(calls.sorted().joined())"
+        case .admit: "admit"
         case .refuse(let calls): "refuse \(calls.sorted().joined())"
         case .abandon: "abandon"
         }
@@ -119,17 +121,23 @@ private func query(_ bytes: [UInt8]) -> DNSQuery? { bytes.withUnsafeBytes { DNSQ
             #expect(text(machine.callReceived(call, from: thread, now: start + .milliseconds(900))) == "none")
         }
         #expect(text(machine.timedOut(now: start + .milliseconds(900))) == "none")
-        #expect(text(machine.timedOut(now: start + .seconds(1))) == "release bc")
+        #expect(text(machine.timedOut(now: start + .seconds(1))) == "stall bc")
+    }
 
-        #expect(text(machine.dialFailed()) == "none", "the connection is reset when it arrives")
-        #expect(text(machine.timedOut(now: start + .seconds(1) + Machine.arrivalTimeout)) == "abandon")
-        #expect(machine.deadline == nil)
+    @Test(arguments: [true, false]) func aStalledSocketHasTimeForItsNextSYNWhenTheDialEnds(isOpen: Bool) {
+        var machine = Machine(now: start)
+        _ = machine.timedOut(now: start + .seconds(1))
+        #expect(text(machine.dialEnded(isOpen: isOpen, now: start + .seconds(17))) == "admit")
+
+        #expect(text(machine.callReceived("a", from: 1, now: start + .seconds(18))) == "release a")
+        #expect(text(machine.timedOut(now: start + .seconds(32))) == "none")
+        #expect(text(machine.timedOut(now: start + .seconds(60))) == "abandon")
     }
 
     @Test func aFailedDialRefusesTheHeldCall() {
         var machine = Machine(now: start)
         _ = machine.callReceived("a", from: 1, now: start)
-        #expect(text(machine.dialFailed()) == "refuse a")
-        #expect(text(machine.dialSucceeded(now: start)) == "none")
+        #expect(text(machine.dialEnded(isOpen: false, now: start)) == "refuse a")
+        #expect(text(machine.dialEnded(isOpen: true, now: start)) == "none")
     }
 }

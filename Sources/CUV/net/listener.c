@@ -375,6 +375,8 @@ bool cuv_listener_is_full(const cuv_listener *listener) {
     return listener->is_full;
 }
 
+void cuv_listener_drop_syns(cuv_listener *listener, bool drops) { cuv_tcp_fd_drop_packets(listener->fd, drops); }
+
 void cuv_listener_close(cuv_listener *listener, void (*on_closed)(void *ctx)) {
     if (listener->ending || listener->closing) return;
     listener->ending = true;

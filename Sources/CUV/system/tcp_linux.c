@@ -9,6 +9,7 @@
 #if CUV_LINUX
 #include <errno.h>
 #include <linux/in.h>
+#include <linux/in6.h>
 #include <linux/sock_diag.h>
 #include <linux/tcp.h>
 #include <poll.h>
@@ -67,6 +68,12 @@ int cuv_tcp_fd_accept(int listener) { return accept4(listener, NULL, NULL, SOCK_
 short cuv_tcp_fd_peer_events(int fd) {
     struct pollfd socket = {.fd = fd, .events = POLLIN | POLLRDHUP};
     return poll(&socket, 1, 0) > 0 ? socket.revents : 0;
+}
+
+// Packets leave with a lower TTL than this. A socket filter would need CAP_NET_ADMIN on recent kernels.
+void cuv_tcp_fd_drop_packets(int fd, bool drops) {
+    set_option(fd, IPPROTO_IP, IP_MINTTL, drops ? 255 : 0);
+    set_option(fd, IPPROTO_IPV6, IPV6_MINHOPCOUNT, drops ? 255 : 0);
 }
 
 void cuv_tcp_fd_limit_retransmit_delay(int fd, int max_interval_ms) {

@@ -207,9 +207,6 @@ final class ForwardLoop: EndingLoop {
         nextProbe?.arm(Self.pause)
     }
 
-    var openTargets: [NetworkTarget] { forwarded.values.filter(\.isOpen).compactMap(\.target) }
-    var respondingTargets: [NetworkTarget] { forwarded.values.filter(\.hasResponse).compactMap(\.target) }
-
     var uploads: UploadProgress {
         UploadProgress(of: forwarded.values.compactMap(\.upload), hasUntracked: network?.hasWaitingUpload ?? false)
     }
@@ -324,7 +321,6 @@ final class ForwardLoop: EndingLoop {
             openConnections.remove(forwarded)
             packetClients.remove(forwarded)
             self.forwarded[ObjectIdentifier(forwarded)] = nil
-            if let network, let target, forwarded.hasResponse { network.recordResponse(from: target) }
             port.openCount -= 1
             if port.isClosed, port.openCount == 0 { forgetUnusedPorts() }
             let isClean = if case .closed(let end) = $0 { end.error == nil } else { false }

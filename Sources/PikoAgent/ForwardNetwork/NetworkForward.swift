@@ -22,8 +22,6 @@ package final class NetworkForward {
     private var parts: (interceptor: SocketInterceptor, nameServer: NameServer, ports: StandInPorts)?
     /// By subject, what was last logged about it. Drivers retry many times a second.
     private var reported: RecentValues<String, String> = RecentValues(capacity: 4096)
-    /// The targets that have sent bytes in a session that has ended.
-    private var responded: Set<NetworkTarget> = []
 
     /// Throws if this system cannot intercept a command's connections. Main thread.
     package static func checkSupport() throws(ConfigurationError) {
@@ -148,28 +146,13 @@ package final class NetworkForward {
     }
 
     /// Only from now on can bytes be lost: the command itself sees a refused connect.
-    func join(
-        _ client: Connection, with session: ForwardedConnection, to key: StandInPorts.Key, member: SilentMember?
-    ) {
+    func join(_ client: Connection, with session: ForwardedConnection, to key: StandInPorts.Key) {
         // By target, because a session with another target is no retry.
         session.upload = shared.trackUpload(
             to: "\(key.isExcepted ? "" : port.endpoint)/\(key.target)",
             seesEarlyBytes: session.readsWhileOpening, isDirect: key.isExcepted)
-        if let member {
-            session.upload?.isProbe = { [unowned self, unowned session] in
-                member.wasProbed(
-                    until: session.clientEndedAt ?? owner.loop.now, responded: responded.union(owner.respondingTargets))
-            }
-        }
         session.attach(client)
     }
-
-    /// Call it before the hold ends, because the command may exit right afterwards.
-    func holdDidExpire(for key: StandInPorts.Key) -> SilentMember? {
-        key.isExcepted ? nil : SilentMember(key.target, beside: owner.openTargets, now: owner.loop.now)
-    }
-
-    func recordResponse(from target: NetworkTarget) { responded.insert(target) }
 
     func didRefuseConnect(to key: StandInPorts.Key) {
         if !key.isExcepted { shared.recordRefusedConnect(to: port.endpoint) }

@@ -18,6 +18,8 @@ final class StandInPorts {
         let isExcepted: Bool
         /// A socket with IPV6_V6ONLY cannot connect to an IPv4 address.
         let needsIPv6: Bool
+        /// Set for the port of one socket whose dial has outlasted the hold.
+        var stalledSocket: SocketInterceptor.SocketID?
     }
 
     private struct Port {
@@ -28,13 +30,11 @@ final class StandInPorts {
 
     /// A socket whose connection has not arrived yet.
     private final class Pending {
-        let key: Key
+        var key: Key
         let firstCall: Call
         let session: ForwardedConnection
         var machine: Machine
         var timer: Timer?
-        /// nil unless the hold has expired.
-        var member: SilentMember?
 
         init(key: Key, firstCall: Call, on loop: EventLoop) {
             self.key = key
@@ -86,22 +86,19 @@ final class StandInPorts {
                 return handle(earlier) { $0.callReceived(call, from: call.thread, now: $1) }
             }
             // Its connection may be in the backlog, and the system then fails this call.
-            if earlier.machine.isReleased { return redirect(call, to: key) }
+            if !earlier.machine.isHolding { return redirect(call, to: key) }
             handle(earlier) { machine, _ in machine.cancel() }
         }
         guard served[call.socket] == nil else { return redirect(call, to: key) }
 
         let socket: Pending = Pending(key: key, firstCall: call, on: loop)
         pending[call.socket] = socket
-        socket.timer = Timer(on: loop) { [unowned self, unowned socket] in
-            if !socket.machine.isReleased { socket.member = owner.holdDidExpire(for: key) }
-            handle(socket) { $0.timedOut(now: $1) }
-        }
+        socket.timer = Timer(on: loop) { [unowned self, unowned socket] in handle(socket) { $0.timedOut(now: $1) } }
         socket.session.onDialResult = { [weak self, weak socket] isOpen in
             guard let socket else { return }
             if isOpen { self?.owner.didReach(key) }
-            if !isOpen, !socket.machine.isReleased { self?.owner.didRefuseConnect(to: key) }
-            self?.handle(socket) { isOpen ? $0.dialSucceeded(now: $1) : $0.dialFailed() }
+            if !isOpen, socket.machine.isHolding { self?.owner.didRefuseConnect(to: key) }
+            self?.handle(socket) { $0.dialEnded(isOpen: isOpen, now: $1) }
         }
         handle(socket) { $0.callReceived(call, from: call.thread, now: $1) }
         owner.open(socket.session, to: key)
@@ -111,21 +108,28 @@ final class StandInPorts {
         switch event(&socket.machine, loop.now) {
         case .none: break
         case .release(let calls): for call in calls { redirect(call, to: socket.key) }
+        case .stall(let calls):
+            socket.key.stalledSocket = socket.firstCall.socket
+            for call in calls { redirect(call, to: socket.key) }
+        case .admit:
+            // No connection will come from a client that has given up, and a stranger's could be taken for it.
+            guard socket.firstCall.hasSocket else { return handle(socket) { machine, _ in machine.cancel() } }
+            ports[socket.key]?.listener.setDropsSYNs(false)
         case .refuse(let calls): for call in calls { interceptor.fail(call, with: SocketInterceptor.connectionRefused) }
         case .abandon: served[socket.firstCall.socket] = true
         }
 
-        guard let deadline = socket.machine.deadline else {
-            remove(socket)
-            return socket.session.abort()
-        }
-        socket.timer?.arm(deadline - loop.now)
+        if let deadline = socket.machine.deadline { socket.timer?.arm(deadline - loop.now) }
+        guard socket.machine.isFinished else { return }
+        remove(socket)
+        socket.session.abort()
     }
 
     private func remove(_ socket: Pending) {
         socket.timer = nil
         socket.session.onDialResult = nil
         pending[socket.firstCall.socket] = nil
+        if socket.key.stalledSocket != nil { ports.removeValue(forKey: socket.key)?.listener.close() }
     }
 
     private func redirect(_ call: Call, to key: Key) {
@@ -152,6 +156,7 @@ final class StandInPorts {
         let preferred: Listener? = key.needsIPv6 ? try? listen(at: NumericAddress(high: 0, low: 1)) : nil
         let listener: Listener = if let preferred { preferred } else { try listen(at: own) }
         let address: SocketAddress = listener.address ?? SocketAddress(own)
+        if key.stalledSocket != nil { listener.setDropsSYNs(true) }
 
         let mark: UInt32 = owner.router.standIns.addPort(at: AddressAndPort(address), for: key.target)
         let port: Port = Port(listener: listener, address: address, mark: mark)
@@ -167,7 +172,7 @@ final class StandInPorts {
             let id = interceptor.socket(at: peer, sendingTo: local)
         else { return acceptOrphan(client, for: key) }
 
-        if let socket = pending[id], socket.machine.isReleased {
+        if let socket = pending[id], !socket.machine.isHolding {
             if socket.key.target == key.target { return join(client, with: socket) }
             handle(socket) { machine, _ in machine.cancel() }
         }
@@ -176,18 +181,18 @@ final class StandInPorts {
         // The socket was disconnected and connects again, or its first session has timed out.
         let session: ForwardedConnection = ForwardedConnection(awaitingClientOn: loop)
         owner.open(session, to: key)
-        owner.join(client, with: session, to: key, member: nil)
+        owner.join(client, with: session, to: key)
     }
 
     private func join(_ client: Connection, with socket: Pending) {
         remove(socket)
         served[socket.firstCall.socket] = true
-        owner.join(client, with: socket.session, to: socket.key, member: socket.member)
+        owner.join(client, with: socket.session, to: socket.key)
     }
 
     /// The released sockets that their callers have closed. The connection of each is an orphan.
     private func closedSockets(of key: Key) -> [Pending] {
-        pending.values.filter { $0.key == key && $0.machine.isReleased && !$0.firstCall.hasSocket }
+        pending.values.filter { $0.key == key && !$0.machine.isHolding && !$0.firstCall.hasSocket }
     }
 
     private func acceptOrphan(_ client: Connection, for key: Key) {

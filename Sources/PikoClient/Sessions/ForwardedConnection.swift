@@ -25,13 +25,10 @@ public final class ForwardedConnection: ConnectionHandler {
     private var directDial: Dialer?
     /// nil unless the session is with a network listener.
     package private(set) var target: NetworkTarget?
-    /// When the client has ended, if that was while the session opened.
-    package private(set) var clientEndedAt: Deadline?
     private var session: EndpointSession?
     /// The session, until it is open.
     private var opening: EndpointSession?
     private var hasClientSent: Bool = false
-    private var receivedAtEnd: UInt64 = 0
     private var relay: (any Relaying)?
     /// Joins the client and the connection to the endpoint, if the client's request is rewritten; nil for a `Relay`.
     package var startRelay: ((Connection, Connection, _ onEnd: @escaping (RelayEnd) -> Void) -> any Relaying)?
@@ -61,8 +58,6 @@ public final class ForwardedConnection: ConnectionHandler {
 
     /// Whether the session is open, also while it waits to resume.
     package var isOpen: Bool { relay != nil }
-    /// Whether the service has sent any bytes.
-    package var hasResponse: Bool { ((relay as? Relay)?.bytes.received ?? receivedAtEnd) > 0 }
     package var isInterrupted: Bool { session?.isInterrupted == true }
     /// For early bytes, and to notice a client that gives up.
     package var readsWhileOpening: Bool { sharedConnections?.carriesUDP == false && startRelay == nil }
@@ -149,7 +144,6 @@ public final class ForwardedConnection: ConnectionHandler {
         reply?(nil).withUnsafeBytes { _ = client.write($0) }
         let onEnd: (RelayEnd) -> Void = { [self] result in
             relay = nil
-            receivedAtEnd = result.received
             guard let session else { return end(.closed(result)) }
             session.afterFarewell { [self] in end(.closed(result)) }
         }
@@ -211,7 +205,6 @@ public final class ForwardedConnection: ConnectionHandler {
     }
 
     public func connectionDidEnd(_ connection: Connection) {
-        clientEndedAt = clientEndedAt ?? loop.now
         if !hasClientSent { opening?.clientDidEndEmpty() }
     }
 

@@ -88,8 +88,6 @@ package final class UploadTracker {
         case finished
     }
 
-    /// Asked if the dial fails. A driver probes each member of its cluster, and does without those that are down.
-    package var isProbe: (() -> Bool)?
     fileprivate var state: State
     private let hasClientExited: () -> Bool
     private let onEvent: (UploadLosses.Event) -> Void
@@ -128,7 +126,6 @@ package final class UploadTracker {
     /// Call it before the client's connection is reset.
     func sessionDidFail(hasClientEnded: Bool = false) {
         switch state {
-        case .dialing where isProbe?() == true: break
         case .dialing(let hasBytes):
             if hasBytes, hasClientExited() { onEvent(.lost) } else if hasBytes, hasClientEnded { onEvent(.notOpened) }
         case .relaying(let relay):

@@ -5,6 +5,9 @@ import PikoCore
 
 /// Holds a connect while its session opens, so that a target that is down fails it, and the driver tries the next one.
 ///
+/// After the hold, the socket keeps connecting, as to a host that drops its SYNs. If it were connected, a client that
+/// sends one way could not notice that the dial fails.
+///
 /// A signal can restart the call, and threads or processes that share the socket can repeat it. All those calls wait
 /// for the same session.
 struct HeldConnectStateMachine<Call> {
@@ -12,6 +15,10 @@ struct HeldConnectStateMachine<Call> {
         case none
         /// Redirect the calls to the stand-in port.
         case release([Call])
+        /// Redirect the calls to a port for this socket alone, which drops SYNs.
+        case stall([Call])
+        /// Let the next SYN in. The connection is reset if the dial has failed.
+        case admit
         case refuse([Call])
         /// The caller has not connected. Close the session.
         case abandon
@@ -19,6 +26,7 @@ struct HeldConnectStateMachine<Call> {
 
     private enum State {
         case holding(callsByThread: [Int32: Call], until: Deadline)
+        case stalled(since: Deadline)
         case released(until: Deadline)
         case finished
     }
@@ -35,11 +43,12 @@ struct HeldConnectStateMachine<Call> {
     var deadline: Deadline? {
         switch state {
         case .holding(_, let deadline), .released(let deadline): deadline
-        case .finished: nil
+        case .stalled, .finished: nil
         }
     }
 
-    var isReleased: Bool { if case .released = state { true } else { false } }
+    var isHolding: Bool { if case .holding = state { true } else { false } }
+    var isFinished: Bool { if case .finished = state { true } else { false } }
 
     /// A thread makes one call at a time, so its earlier one has been interrupted.
     mutating func callReceived(_ call: Call, from thread: Int32, now: Deadline) -> Action {
@@ -48,34 +57,40 @@ struct HeldConnectStateMachine<Call> {
             calls[thread] = call
             state = .holding(callsByThread: calls, until: deadline)
             return .none
-        case .released:
-            state = .released(until: now + Self.arrivalTimeout)
+        case .stalled: return .release([call])
+        case .released(let deadline):
+            state = .released(until: max(deadline, now + Self.arrivalTimeout))
             return .release([call])
         case .finished: return .refuse([call])
         }
     }
 
-    mutating func dialSucceeded(now: Deadline) -> Action {
-        guard case .holding(let calls, _) = state else { return .none }
-        state = .released(until: now + Self.arrivalTimeout)
-        return .release(Array(calls.values))
-    }
-
-    /// After the release, the connection is reset when it arrives.
-    mutating func dialFailed() -> Action {
-        guard case .holding(let calls, _) = state else { return .none }
-        state = .finished
-        return .refuse(Array(calls.values))
+    mutating func dialEnded(isOpen: Bool, now: Deadline) -> Action {
+        switch state {
+        case .holding(let calls, _):
+            guard isOpen else { return cancel() }
+            state = .released(until: now + Self.arrivalTimeout)
+            return .release(Array(calls.values))
+        case .stalled(let start):
+            // The system doubles the pause between two SYNs.
+            state = .released(until: now + (now - start) + Self.arrivalTimeout)
+            return .admit
+        case .released, .finished: return .none
+        }
     }
 
     mutating func timedOut(now: Deadline) -> Action {
         guard let deadline, now >= deadline else { return .none }
-        return isReleased ? cancel() : dialSucceeded(now: now)
+        guard case .holding(let calls, _) = state else { return cancel() }
+        state = .stalled(since: now)
+        return .stall(Array(calls.values))
     }
 
     mutating func cancel() -> Action {
-        guard isReleased else { return dialFailed() }
-        state = .finished
-        return .abandon
+        switch exchange(&state, with: .finished) {
+        case .holding(let calls, _): .refuse(Array(calls.values))
+        case .stalled, .released: .abandon
+        case .finished: .none
+        }
     }
 }

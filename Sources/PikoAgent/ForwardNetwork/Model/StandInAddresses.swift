@@ -49,6 +49,7 @@ struct StandInAddresses {
 
     /// Returns the mark for addresses that are redirected to this port.
     mutating func addPort(at local: AddressAndPort, for target: NetworkTarget) -> UInt32 {
+        if let index = portIndices[local], ports[index].target == target { return Self.firstMark + UInt32(index) }
         portIndices[local] = ports.count
         ports.append((local, target))
         return Self.firstMark + UInt32(ports.count - 1)
