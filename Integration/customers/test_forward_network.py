@@ -85,20 +85,25 @@ def test_a_member_that_is_down_or_not_allowed_refuses_the_connect_with_one_messa
 
 
 @timed(1.0)
-def test_a_silent_member_holds_the_connect_for_a_second_and_a_later_failure_is_a_reset(networks, limit):
+def test_a_silent_member_holds_the_connect_for_a_second_and_a_later_failure_refuses_it(networks, limit):
     member = silent_member(networks)
     job = networks.start_job(*networks.program("""
         sock, start = socket.socket(), time.monotonic()
         sock.setblocking(False)
-        print(outcome(lambda: sock.connect(("one.corp", 7001))), time.monotonic() - start, ask("two.corp"))
+        first, seconds = outcome(lambda: sock.connect(("one.corp", 7001))), time.monotonic() - start
+        port = next(line.split()[2] for line in open("/proc/net/tcp") if line.split()[3] == "02")
+        print(first, seconds, ask("two.corp"))
         sock.setblocking(True)
-        print(outcome(lambda: sock.recv(1)))
+        print(outcome(lambda: sock.sendall(b"lost")))
+        host = socket.inet_ntoa(bytes.fromhex(port[:8])[::-1])
+        print(outcome(lambda: socket.create_server((host, int(port[9:], 16)))))
         """))
     eventually(lambda: "acme" in job.out)
     member.close()
     assert job.wait(30) == 0
-    first, seconds, _, end = job.out.split()
-    assert first == "EINPROGRESS" and 0.5 < float(seconds) < limit and end == "ECONNRESET"
+    first, seconds, _, end, takeover = job.out.split()
+    assert first == "EINPROGRESS" and 0.5 < float(seconds) < limit and end == "ECONNREFUSED"
+    assert takeover == "EADDRINUSE", "another listener could get the socket's SYN"
 
 
 def test_a_sender_cannot_connect_to_a_silent_member_and_its_fallback_succeeds(networks):

@@ -137,6 +137,11 @@ public final class Listener {
         if let raw { cuv_listener_drop_syns(raw, drops) }
     }
 
+    /// Refuses further clients, but keeps the address from other sockets until `close`. Linux only.
+    public func stopListening() {
+        if let raw { cuv_listener_unlisten(raw) }
+    }
+
     /// Stops accepting. Connections that are already pending are passed to `onAccept` first, inside this call. Further
     /// calls have no effect.
     public func close(_ onClosed: (() -> Void)? = nil) {

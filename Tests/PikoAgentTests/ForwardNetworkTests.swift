@@ -40,6 +40,15 @@ private func query(_ bytes: [UInt8]) -> DNSQuery? { bytes.withUnsafeBytes { DNSQ
         #expect(route(own, 5433, by: router) == listener("warehouse.own:5433"))
     }
 
+    @Test func aKeptAddressKeepsItsTargetWhenItsPortNumberIsReused() {
+        var router: NetworkRouter = router()
+        let port = AddressAndPort(address: NumericAddress("::1")!, port: 40_000)
+        let targets: [String] = ["one.corp:1", "two.corp:2", "one.corp:1"]
+        let marks: [UInt32] = targets.map { router.standIns.addPort(at: port, for: NetworkTarget($0)!) }
+        #expect(marks.map { router.route(ofTCP: port, mark: $0) } == targets.map(listener))
+        #expect(marks[0] == marks[2])
+    }
+
     @Test func onlyExceptionsAndTheNameServerStayOnThisMachine() {
         let router: NetworkRouter = router(except: ["10.9.0.0/16", "fd00::9", "localhost:8080"])
         for address in ["10.9.1.1", "fd00::9", "127.0.0.1", "::1"] {
@@ -109,7 +118,8 @@ private func query(_ bytes: [UInt8]) -> DNSQuery? { bytes.withUnsafeBytes { DNSQ
         case .none: "none"
         case .release(let calls): "release \(calls.sorted().joined())"
         case .stall(let calls): "stall \(calls.sorted().joined())"
-        case .admit: "admit"
+        case .acceptNextSYN: "accept"
+        case .resetNextSYN: "reset"
         case .refuse(let calls): "refuse \(calls.sorted().joined())"
         case .abandon: "abandon"
         }
@@ -127,11 +137,14 @@ private func query(_ bytes: [UInt8]) -> DNSQuery? { bytes.withUnsafeBytes { DNSQ
     @Test(arguments: [true, false]) func aStalledSocketHasTimeForItsNextSYNWhenTheDialEnds(isOpen: Bool) {
         var machine = Machine(now: start)
         _ = machine.timedOut(now: start + .seconds(1))
-        #expect(text(machine.dialEnded(isOpen: isOpen, now: start + .seconds(17))) == "admit")
+        let action = machine.dialEnded(isOpen: isOpen, now: start + .seconds(17))
+        #expect(text(action) == (isOpen ? "accept" : "reset"))
 
-        #expect(text(machine.callReceived("a", from: 1, now: start + .seconds(18))) == "release a")
-        #expect(text(machine.timedOut(now: start + .seconds(32))) == "none")
-        #expect(text(machine.timedOut(now: start + .seconds(60))) == "abandon")
+        let repeated = machine.callReceived("a", from: 1, now: start + .seconds(18))
+        #expect(text(repeated) == (isOpen ? "release a" : "refuse a"))
+        #expect(text(machine.timedOut(now: start + .seconds(32))) == "none" && !machine.isFinished)
+        #expect(text(machine.timedOut(now: start + .seconds(60))) == (isOpen ? "abandon" : "none"))
+        #expect(machine.isFinished)
     }
 
     @Test func aFailedDialRefusesTheHeldCall() {

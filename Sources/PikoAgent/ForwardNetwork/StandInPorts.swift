@@ -35,6 +35,8 @@ final class StandInPorts {
         let session: ForwardedConnection
         var machine: Machine
         var timer: Timer?
+        /// Its client has probably given up while it was stalled, so an orphan would be a stranger's.
+        var wasClosedEarly: Bool = false
 
         init(key: Key, firstCall: Call, on loop: EventLoop) {
             self.key = key
@@ -86,7 +88,7 @@ final class StandInPorts {
                 return handle(earlier) { $0.callReceived(call, from: call.thread, now: $1) }
             }
             // Its connection may be in the backlog, and the system then fails this call.
-            if !earlier.machine.isHolding { return redirect(call, to: key) }
+            if earlier.machine.awaitsConnection { return redirect(call, to: key) }
             handle(earlier) { machine, _ in machine.cancel() }
         }
         guard served[call.socket] == nil else { return redirect(call, to: key) }
@@ -96,8 +98,7 @@ final class StandInPorts {
         socket.timer = Timer(on: loop) { [unowned self, unowned socket] in handle(socket) { $0.timedOut(now: $1) } }
         socket.session.onDialResult = { [weak self, weak socket] isOpen in
             guard let socket else { return }
-            if isOpen { self?.owner.didReach(key) }
-            if !isOpen, socket.machine.isHolding { self?.owner.didRefuseConnect(to: key) }
+            if isOpen { self?.owner.didReach(key) } else { self?.owner.didRefuseConnect(to: key) }
             self?.handle(socket) { $0.dialEnded(isOpen: isOpen, now: $1) }
         }
         handle(socket) { $0.callReceived(call, from: call.thread, now: $1) }
@@ -111,10 +112,10 @@ final class StandInPorts {
         case .stall(let calls):
             socket.key.stalledSocket = socket.firstCall.socket
             for call in calls { redirect(call, to: socket.key) }
-        case .admit:
-            // No connection will come from a client that has given up, and a stranger's could be taken for it.
-            guard socket.firstCall.hasSocket else { return handle(socket) { machine, _ in machine.cancel() } }
+        case .acceptNextSYN:
+            socket.wasClosedEarly = !socket.firstCall.hasSocket
             ports[socket.key]?.listener.setDropsSYNs(false)
+        case .resetNextSYN: ports[socket.key]?.listener.stopListening()
         case .refuse(let calls): for call in calls { interceptor.fail(call, with: SocketInterceptor.connectionRefused) }
         case .abandon: served[socket.firstCall.socket] = true
         }
@@ -172,7 +173,7 @@ final class StandInPorts {
             let id = interceptor.socket(at: peer, sendingTo: local)
         else { return acceptOrphan(client, for: key) }
 
-        if let socket = pending[id], !socket.machine.isHolding {
+        if let socket = pending[id], socket.machine.awaitsConnection {
             if socket.key.target == key.target { return join(client, with: socket) }
             handle(socket) { machine, _ in machine.cancel() }
         }
@@ -192,7 +193,9 @@ final class StandInPorts {
 
     /// The released sockets that their callers have closed. The connection of each is an orphan.
     private func closedSockets(of key: Key) -> [Pending] {
-        pending.values.filter { $0.key == key && !$0.machine.isHolding && !$0.firstCall.hasSocket }
+        pending.values.filter {
+            $0.key == key && $0.machine.isReleased && !$0.wasClosedEarly && !$0.firstCall.hasSocket
+        }
     }
 
     private func acceptOrphan(_ client: Connection, for key: Key) {

@@ -17,8 +17,8 @@ struct HeldConnectStateMachine<Call> {
         case release([Call])
         /// Redirect the calls to a port for this socket alone, which drops SYNs.
         case stall([Call])
-        /// Let the next SYN in. The connection is reset if the dial has failed.
-        case admit
+        case acceptNextSYN
+        case resetNextSYN
         case refuse([Call])
         /// The caller has not connected. Close the session.
         case abandon
@@ -28,6 +28,8 @@ struct HeldConnectStateMachine<Call> {
         case holding(callsByThread: [Int32: Call], until: Deadline)
         case stalled(since: Deadline)
         case released(until: Deadline)
+        /// The socket's port stays bound until then, so that no other listener gets its SYN.
+        case resetting(until: Deadline)
         case finished
     }
 
@@ -42,12 +44,13 @@ struct HeldConnectStateMachine<Call> {
 
     var deadline: Deadline? {
         switch state {
-        case .holding(_, let deadline), .released(let deadline): deadline
+        case .holding(_, let deadline), .released(let deadline), .resetting(let deadline): deadline
         case .stalled, .finished: nil
         }
     }
 
-    var isHolding: Bool { if case .holding = state { true } else { false } }
+    var awaitsConnection: Bool { if case .stalled = state { true } else { isReleased } }
+    var isReleased: Bool { if case .released = state { true } else { false } }
     var isFinished: Bool { if case .finished = state { true } else { false } }
 
     /// A thread makes one call at a time, so its earlier one has been interrupted.
@@ -61,7 +64,7 @@ struct HeldConnectStateMachine<Call> {
         case .released(let deadline):
             state = .released(until: max(deadline, now + Self.arrivalTimeout))
             return .release([call])
-        case .finished: return .refuse([call])
+        case .resetting, .finished: return .refuse([call])
         }
     }
 
@@ -73,9 +76,10 @@ struct HeldConnectStateMachine<Call> {
             return .release(Array(calls.values))
         case .stalled(let start):
             // The system doubles the pause between two SYNs.
-            state = .released(until: now + (now - start) + Self.arrivalTimeout)
-            return .admit
-        case .released, .finished: return .none
+            let deadline: Deadline = now + (now - start) + Self.arrivalTimeout
+            state = isOpen ? .released(until: deadline) : .resetting(until: deadline)
+            return isOpen ? .acceptNextSYN : .resetNextSYN
+        case .released, .resetting, .finished: return .none
         }
     }
 
@@ -90,7 +94,7 @@ struct HeldConnectStateMachine<Call> {
         switch exchange(&state, with: .finished) {
         case .holding(let calls, _): .refuse(Array(calls.values))
         case .stalled, .released: .abandon
-        case .finished: .none
+        case .resetting, .finished: .none
         }
     }
 }

@@ -23,10 +23,13 @@ struct StandInAddresses {
     /// Unlike the zeros that most programs leave there.
     private static let firstMark: UInt32 = 0xB100_0000
 
+    private typealias Port = (local: AddressAndPort, target: NetworkTarget)
+
     private var hosts: [NetworkTarget.Host] = []
     private var numbers: [NetworkTarget.Host: UInt64] = [:]
-    private var ports: [(local: AddressAndPort, target: NetworkTarget)] = []
-    private var portIndices: [AddressAndPort: Int] = [:]
+    private var ports: [Port] = []
+    /// The system reuses the number of a port that has closed. The last one is the newest.
+    private var portIndices: [AddressAndPort: [Int]] = [:]
 
     private static func ipv4(_ value: UInt64) -> NumericAddress { NumericAddress(high: 0, low: 0xFFFF << 32 | value) }
 
@@ -49,20 +52,22 @@ struct StandInAddresses {
 
     /// Returns the mark for addresses that are redirected to this port.
     mutating func addPort(at local: AddressAndPort, for target: NetworkTarget) -> UInt32 {
-        if let index = portIndices[local], ports[index].target == target { return Self.firstMark + UInt32(index) }
-        portIndices[local] = ports.count
-        ports.append((local, target))
-        return Self.firstMark + UInt32(ports.count - 1)
+        let index: Int = portIndices[local]?.first { ports[$0].target == target } ?? ports.count
+        if index == ports.count { ports.append((local, target)) }
+        portIndices[local] = (portIndices[local] ?? []).filter { $0 != index } + [index]
+        return Self.firstMark + UInt32(index)
     }
 
     /// Undoes what stands in. A redirected address stays in the caller's memory, so a program may use it again, also
     /// after it has changed only the host or only the port. The mark then shows what the other part stands for.
     /// - Returns: a nil host if the address is the program's own.
     func original(of destination: AddressAndPort, mark: UInt32) -> (host: NetworkTarget.Host?, port: UInt16) {
-        let index: Int = portIndices[destination] ?? Int(truncatingIfNeeded: mark &- Self.firstMark)
+        let marked: Int = Int(truncatingIfNeeded: mark &- Self.firstMark)
+        let candidates: [Int] = portIndices[destination] ?? []
+        let index: Int = candidates.contains(marked) ? marked : candidates.last ?? marked
         var port: UInt16 = destination.port
         if ports.indices.contains(index) {
-            let (local, target): (AddressAndPort, NetworkTarget) = ports[index]
+            let (local, target): Port = ports[index]
             if local.port == port { port = target.port }
             if local.address == destination.address { return (target.host, port) }
         }
