@@ -90,8 +90,12 @@ struct RequestOutcomeWindow: Sendable {
     init() {}
 
     mutating func add(_ outcomes: RequestOutcomeCounters, of name: String, now: WallTime) {
-        var endpoint =
-            endpoints.removeValue(forKey: name) ?? EndpointHistory(row: .init(endpoint: name, count: 0, failed: 0))
+        Self.add(
+            outcomes, to: &endpoints[name, default: EndpointHistory(row: .init(endpoint: name, count: 0, failed: 0))],
+            now: now)
+    }
+
+    private static func add(_ outcomes: RequestOutcomeCounters, to endpoint: inout EndpointHistory, now: WallTime) {
         if endpoint.buckets.last.map({ now.distance(to: $0.start) >= Self.bucketLength }) ?? true {
             endpoint.buckets.append(Bucket(start: now))
         }
@@ -125,7 +129,6 @@ struct RequestOutcomeWindow: Sendable {
         }
 
         endpoint.row = row
-        endpoints[name] = endpoint
     }
 
     /// Discards the failures of endpoints whose problem has been resolved.
