@@ -81,7 +81,7 @@ def test_containers_without_capabilities_serve_a_request(contained, service):
     node = contained.server()
     contained.agent("http", f"http://localhost:{node.upstream.rpartition(':')[2]}", "web", service.addr)
     contained.until(node, lambda: node.listeners("web") == 1)
-    assert fetch(node.proxy, "web").status == 200
+    assert fetch(node.proxy, "web", host="web.localhost").status == 200
 
 
 @pytest.mark.slow
