@@ -124,6 +124,7 @@ static const cuv_owner chain_owner = {NULL, chain_closed};
 
 static void chain_flow_done(void *ctx, cuv_flow *flow, cuv_flow_result result) {
     (void)flow, (void)ctx;
+    CHECK_EQUAL(result.error, 0);
     CHECK_EQUAL(result.end, CUV_FLOW_STREAM_END);
     CHECK_EQUAL(result.bytes, TOTAL);
 }
