@@ -64,14 +64,19 @@ import Testing
     @Test func aListenerIsASequenceOfConnections() async throws {
         try await withServer { server in
             let listener = try await server.piko.listen("greeter")
-            async let client = server.piko.connect("greeter") { try await $0.read() }
+            let client = Task {
+                let greeting = try? await server.piko.connect("greeter") { try await $0.read() }
+                // Otherwise the loop would wait forever.
+                if greeting == nil { await listener.close() }
+                return greeting
+            }
             for try await connection in listener {
                 #expect(connection.endpoint == "greeter")
                 try await connection.write([7])
                 await connection.close()
                 break
             }
-            #expect(try await client == [7])
+            #expect(await client.value == [7])
             await listener.close()
         }
     }
