@@ -105,6 +105,7 @@ extension PikoConnection {
             while count < size { count += try await connection.read()?.count ?? size }
             try await connection.write([3])
         } _: { server in
+            defer { release.finish() }
             let connection = try await server.piko.connect("echo")
             let written = Task {
                 try await connection.write([UInt8](repeating: 0, count: size))
