@@ -47,7 +47,7 @@ extension PikoConnection {
     }
 }
 
-@Suite struct ConnectionTests {
+@Suite(.timeLimit(.minutes(15))) struct ConnectionTests {
     @Test func everythingComesBackUnchanged() async throws {
         let sent = (0..<3_000_000).map { UInt8(truncatingIfNeeded: $0 &* 31 >> 3) }
         try await serving(echo) { server in

@@ -13,7 +13,7 @@ import Testing
     import Glibc
 #endif
 
-@Suite struct ListenerTests {
+@Suite(.timeLimit(.minutes(15))) struct ListenerTests {
     @Test func cancellingAListenerClosesEverythingInIt() async throws {
         try await withServer { server in
             let listener = try await server.piko.listen("echo")
