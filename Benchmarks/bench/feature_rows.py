@@ -258,7 +258,7 @@ def dns(plan: Any) -> list[Figure]:
             query()
         lines = pathlib.Path("/proc/net/tcp").read_text().splitlines()
         count = sum(fields[2].endswith(f":{far:04X}") and fields[3] == "01" for fields in map(str.split, lines))
-        return [figure, Figure("feature-dns", "20 DNS queries through a forward: open afterward", "connections", 1, True, count,
+        return [figure, Figure("feature-dns", "20 DNS queries through a forward: connections afterward", "open", 1, True, count,
                                compares=False)]
 
 
