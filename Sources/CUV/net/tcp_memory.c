@@ -64,8 +64,14 @@ static bool has_room_for_buffers(int64_t size) {
     return cuv_memory_has_room_for_sockets(factor * dialled_count * size);
 }
 
+// A new connection has one sample, and a busy machine can delay even its own packets by milliseconds.
 static bool is_nearby(const cuv_tcp *tcp) {
-    return cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).shortest_us <= NEARBY_US;
+    if (cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).shortest_us <= NEARBY_US) return true;
+
+    cuv_address local, peer;
+    if (cuv_tcp_local_address(&tcp->stream, &local) < 0 || cuv_tcp_peer_address(&tcp->stream, &peer) < 0) return false;
+    local.port = peer.port;
+    return cuv_address_is_same(&local, &peer);
 }
 
 // Linux grows a receive buffer only when a round trip brings more bytes than every earlier one, and it also counts
@@ -127,8 +133,8 @@ static void count_toward_widening(cuv_tcp *tcp, size_t count) {
 
 void cuv_tcp_memory_did_connect(cuv_tcp *tcp) {
     if (tcp->memory.narrow_for == 0) return;
-    if (cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).round_trip_us > NEARBY_US) count_toward_widening(tcp, PROVEN_BYTES);
-    else update_receive_lock(tcp);
+    if (is_nearby(tcp)) update_receive_lock(tcp);
+    else count_toward_widening(tcp, PROVEN_BYTES);
 }
 
 // A service that resets right after a short response discards what we have not taken.
