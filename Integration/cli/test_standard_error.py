@@ -59,10 +59,11 @@ def test_a_full_standard_error_pipe_does_not_block_the_server(start):
         return requests, sum(line["dropped"] for line in lines if line["msg"] == "log lines dropped")
 
     assert counted()[0] < 200
-    ask(proxy, 1)
-    eventually(lambda: sum(counted()) >= 201)
+    # Its line is the last one, and follows the report of all that were dropped.
+    assert fetch(proxy, "nobody", "/last", host="localhost").status == 502
+    eventually(lambda: counted() and lines[-1].get("request", {}).get("path") == "/last")
     requests, dropped = counted()
-    assert 10 < requests < 201 and dropped > 10
+    assert 10 < requests < 201 <= requests + dropped
     assert f"piko_log_lines_dropped_total {dropped}\n" in fetch(child.admin, "admin", "/metrics").body.decode()
     child.stderr.close()
 
