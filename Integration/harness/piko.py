@@ -317,7 +317,7 @@ class Piko:
             self.until(forward, lambda: has_listener(address(addr)[1]))
         return forward
 
-    def run(self, *command, timeout=10.0, **options):
+    def run(self, *command, timeout=PATIENCE, **options):
         """Runs a command until it exits. Returns the process; its exit status is `child.returncode`."""
         if command[0] == "agent":
             command = (*command, "--connect.once")  # otherwise it retries forever
