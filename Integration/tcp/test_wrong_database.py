@@ -2,6 +2,7 @@
 # `piko forward ENDPOINT -- COMMAND` does not let a command work on another database than the endpoint's.
 
 import os
+import shlex
 import subprocess
 
 import pytest
@@ -62,6 +63,57 @@ def test_redis_cli_is_refused_until_it_gets_the_printed_options(piko, tmp_path, 
     assert (done.stdout, done.stderr) == ("PONG\n", "")
 
 
+def test_redis_cli_with_another_port_than_the_forwards_leaves_the_local_database_alone(piko, tmp_path, request):
+    def database(name: str) -> Redis:
+        (tmp_path / name).mkdir()
+        started = Redis(tmp_path / name)
+        request.addfinalizer(started.kill)
+        return started
+
+    def keys(redis: Redis) -> list[str]:
+        return subprocess.check_output(["redis-cli", "-u", f"redis://{redis.addr}", "keys", "*"], text=True).split()
+
+    node, laptop, remote, fixed = piko.server(), database("laptop"), database("remote"), str(free_port())
+    piko.agent("tcp", node, "db", remote.addr)
+    command = "db", "--", "redis-cli", "-h", "127.0.0.1", "-p"
+    wrong = [forward(node, address, *command, laptop.addr.partition(":")[2], "set", "wrong", "1") for address in ("0", fixed)]
+    assert forward(node, fixed, *command, fixed, "set", "right", "1").returncode == 0
+    assert (keys(laptop), keys(remote)) == ([], ["right"])
+    assert all(map(advice, wrong))
+
+
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_a_tool_needs_the_port_of_the_forward(piko, service, tmp_path, is_fixed: bool):
+    node, port = piko.server(), str(free_port())
+    piko.agent("tcp", node, "db", service.addr)
+    (tmp_path / ".my.cnf").write_text("[client]\nport=3306\n")
+
+    def starts(line: str) -> bool:
+        words = shlex.split(f"/nowhere/{line}".replace("FIXED", port))
+        done = forward(node, port if is_fixed else "0", "db", "--", *words, HOME=str(tmp_path))
+        assert done.returncode in (1, 127) and "hunter2" not in done.stderr, done
+        return done.returncode == 127
+
+    never = [
+        "redis-cli -h localhost flushall", "redis-cli -u redis://:hunter2@localhost:6379/0", "mongosh mongodb://localhost",
+        "mongodump --host localhost --port 27017", "mongosh localhost:27017/shop", "mongosh mongodb+srv://a.test/shop",
+        "mysqladmin --port=1", "mariadb -h {host} -P3306", "mysqldump -h {host} shop", "psql -h localhost -p 5432",
+        "pg_dump --port=5432", "dropdb -p5432 shop", "psql 'host=localhost port=5432'", "psql postgres:///shop?port=5432",
+        "pg_restore --dbname=postgresql://ann:hunter2@localhost:5432/shop",
+    ]
+    if_fixed = [
+        "redis-cli -p FIXED", "redis-cli -u redis://localhost:FIXED", "mongosh localhost:FIXED/shop", "mariadb -P FIXED",
+        "psql -h localhost -p FIXED", "psql postgres://[::1]:FIXED/shop", "mongodump --host rs0/{host}:{port}",
+        "mongosh mongodb://{host}:{port}/?replicaSet=rs0",
+    ]
+    always = [
+        "psql -h localhost shop", "psql postgres://ann:1234@localhost/shop", "psql -v port=5432", "pg_dump -p {port}",
+        "psql -Atc 'select 1 where port=5432'", "mysqldump --no-defaults -h{host} -p1234", "mongosh mongodb://{host}:{port}",
+        "mongosh mongodb://{host}:{port}/?replicaSet=rs0&directConnection=true", "redis-cli -p {port}", "pgrep -p 1",
+    ]
+    assert [line for line in never + if_fixed + always if starts(line)] == if_fixed * is_fixed + always
+
+
 @pytest.mark.slow
 def test_psql_with_a_service_runs_only_if_it_reaches_the_endpoint(piko, tmp_path, request):
     def psql(service: str, *words: str) -> subprocess.CompletedProcess:
@@ -111,7 +163,7 @@ def test_only_an_address_in_the_arguments_lets_a_tool_start(piko, service):
         refused = forward(node, "db", "--", *f"/nowhere/{line}".split())
         assert advice(refused) and "hunter2" not in refused.stderr
     assert advice(forward(node, "db", "--", "/nowhere/redis-cli", "-h", "{host}", "flushall"))
-    for line in ("mysql shop", "mysqldump -h{host}", "mysqladmin --port=1", "redis-cli -p 1", "mongosh mongodb://a"):
+    for line in ("mysql shop", "mysqldump -h{host}"):
         assert forward(node, "db", "--", *f"/nowhere/{line}".split()).returncode == 127
 
 

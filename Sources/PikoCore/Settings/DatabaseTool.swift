@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: MIT
-// Well-known database tools that ignore the variables of `piko forward -- COMMAND`. Without an address argument, they
-// silently connect to the local database. Pure.
+// Well-known database tools, and where their arguments make them connect. Without the port of
+// `piko forward -- COMMAND`, they silently connect to the local database. Pure.
 
 /// A family of tools with the same options for the server's address.
 enum DatabaseTool {
-    case mysql, redis, mongo
+    case mysql, redis, mongo, postgres
     /// The interactive clients `mysql` and `mariadb`, which read MYSQL_HOST.
     case mysqlClient
 
@@ -22,6 +22,10 @@ enum DatabaseTool {
         case "mongosh", "mongo", "mongodump", "mongoexport", "mongofiles", "mongoimport", "mongorestore", "mongostat",
             "mongotop":
             self = .mongo
+        case "psql", "pgbench", "createdb", "dropdb":
+            self = .postgres
+        case let name where name.hasPrefix("pg_"):
+            self = .postgres
         default:
             return nil
         }
@@ -31,7 +35,7 @@ enum DatabaseTool {
     var addressArguments: String {
         switch self {
         case .mysql, .mysqlClient: "-h {host} -P {port}"
-        case .redis: "-h {host} -p {port}"
+        case .redis, .postgres: "-h {host} -p {port}"
         case .mongo: "--host {host} --port {port}"
         }
     }
@@ -39,7 +43,7 @@ enum DatabaseTool {
     /// The port of 127.0.0.1 that the tool dials by default; nil if it uses a Unix socket.
     var defaultPort: UInt16? {
         switch self {
-        case .mysql, .mysqlClient: nil
+        case .mysql, .mysqlClient, .postgres: nil
         case .redis: 6379
         case .mongo: 27017
         }
@@ -50,7 +54,7 @@ enum DatabaseTool {
     func mayReadHostFromFile(arguments: [String], userOptions: String?) -> Bool {
         let options = Set(arguments.map { $0.prefix { $0 != "=" } })
         switch self {
-        case .redis: return false
+        case .redis, .postgres: return false
         case .mongo: return options.contains("--config")
         case .mysql, .mysqlClient:
             if !options.isDisjoint(with: ["--defaults-file", "--defaults-extra-file", "--login-path"]) { return true }
@@ -65,7 +69,16 @@ enum DatabaseTool {
     /// - Parameter userOptions: the text of ~/.my.cnf.
     func bypass(by arguments: [String], of address: HostPort, userOptions: String?) -> String? {
         switch self {
-        case .mongo: return nil
+        case .postgres: return nil
+        case .mongo:
+            // A replica set can advertise a fixed port, but not one that the forward has yet to choose.
+            let all: String = addresses(in: arguments).joined(separator: " ").lowercased()
+            let namesSet: Bool =
+                all.contains("replicaset=") || all.contains("mongodb+srv://")
+                || arguments.values(of: "--host", "-h").contains { $0.contains("/") }
+            guard address.port == 0, namesSet, !all.contains("directconnection=true") else { return nil }
+            return "would dial the addresses that the replica set advertises, not the endpoint: "
+                + "use mongodb://{host}:{port}/?directConnection=true, or 'piko forward network'"
         case .redis:
             // A word that follows neither an option nor the program begins the Redis command at the latest.
             let options = zip([""] + arguments, arguments).prefix { $0.hasPrefix("-") || $1.hasPrefix("-") }.map(\.1)
@@ -84,15 +97,7 @@ enum DatabaseTool {
     }
 
     private func bypassOfMySQL(by arguments: [String], of address: HostPort, userOptions: String?) -> String? {
-        /// The last value, in the forms `-h x`, `-hx`, `--host x` and `--host=x`.
-        func value(_ long: String, _ short: String? = nil) -> String? {
-            zip(arguments, arguments.dropFirst() + [""]).compactMap { (word: String, next: String) -> String? in
-                if word == long || word == short { return next }
-                return ["\(long)=", short].compactMap(\.self).first(where: word.hasPrefix).map {
-                    String(word.dropFirst($0.count))
-                }
-            }.last
-        }
+        func value(_ long: String, _ short: String? = nil) -> String? { arguments.values(of: long, short).last }
 
         let host: String? = value("--host", "-h")
         let transport: String? = value("--protocol")?.lowercased()
@@ -100,27 +105,56 @@ enum DatabaseTool {
         if transport == "socket" || isLocal && transport != "tcp" { return localSocket }
 
         let readsFile: Bool = !arguments.contains("--no-defaults") && value("--defaults-file") == nil
-        let sections: [String] = ["client", "mysql", "client-server", "client-mariadb", "mariadb-client"]
-        guard self == .mysqlClient, readsFile, let file = OptionFile(userOptions ?? "", sections: sections),
+        let own: [String] = self == .mysqlClient ? ["mysql", "mariadb-client"] : []
+        guard self == .mysqlClient || host != nil, readsFile,
+            let file = OptionFile(userOptions ?? "", sections: ["client", "client-server", "client-mariadb"] + own),
             host == nil && file.hasHost(otherThan: ["127.0.0.1", address.host].filter { $0 != "localhost" })
                 || value("--port", "-P") == nil && file.hasPort(otherThan: address.port)
         else { return nil }
         return "would use the address in ~/.my.cnf, not the endpoint: add the options \(addressArguments)"
     }
 
-    /// Whether an argument is an option for a host or a port, or a URI.
-    func isAddressArgument(_ argument: String) -> Bool {
-        let option = String(argument.prefix { $0 != "=" })
+    /// The hosts, URIs and ports that the arguments name. A port alone has the form `:5432`.
+    func addresses(in arguments: [String]) -> [String] {
+        func ports(_ short: String?) -> [String] { arguments.values(of: "--port", short).map { ":\($0)" } }
+
+        let hosts: [String] = arguments.values(of: "--host", "-h")
         switch self {
-        case .mysql, .mysqlClient:
-            // Here -p is the password.
-            return ["--host", "--port"].contains(option) || ["-h", "-P"].contains(String(argument.prefix(2)))
-        case .redis:
-            return ["-h", "-p", "-u"].contains(argument)
+        case .mysql, .mysqlClient: return hosts + ports("-P")
+        case .redis: return hosts + ports("-p") + arguments.values(of: "--uri", "-u")
         case .mongo:
-            return ["-h", "--host", "--port", "--uri"].contains(option)
-                || argument.hasPrefix("mongodb://") || argument.hasPrefix("mongodb+srv://")
-                || HostPort(argument.prefix { $0 != "/" }) != nil
+            return hosts + ports(nil) + arguments.values(of: "--uri")
+                + arguments.filter { $0.hasPrefix("mongodb://") || $0.hasPrefix("mongodb+srv://") }
+                + arguments.filter { $0.hasPrefix("{host}") || HostPort($0.prefix { $0 != "/" }) != nil }
+        case .postgres:
+            // A connection string begins with a keyword or is a URI. SQL and the value of an option are neither.
+            let operands: [String] = zip([""] + arguments, arguments).compactMap { previous, word in
+                word.hasPrefix("-") || ["-v", "--set", "--variable", "-D"].contains(previous) ? nil : word
+            }
+            let names: [String] = operands + arguments.values(of: "--dbname", "-d")
+            let uris: [String] = names.filter { $0.hasPrefix("postgres://") || $0.hasPrefix("postgresql://") }
+            let settings: [Substring] = (uris + names.filter { $0.prefix { !$0.isWhitespace }.contains("=") })
+                .flatMap { $0.split { " ?&".contains($0) } }
+            return ports("-p") + uris + settings.filter { $0.hasPrefix("port=") }.map { ":\($0.dropFirst(5))" }
+        }
+    }
+
+    /// The last port in the authority of one of `addresses`.
+    static func port(of address: String) -> UInt16? {
+        let rest: Substring = address.firstRange(of: "://").map { address[$0.upperBound...] } ?? address[...]
+        let authority: Substring = rest.prefix { !"/?".contains($0) }
+        return authority.lastIndex(of: ":").flatMap { UInt16(authority[$0...].dropFirst()) }
+    }
+}
+
+extension [String] {
+    /// The values of an option, in the forms `-h x`, `-hx`, `--host x` and `--host=x`.
+    fileprivate func values(of long: String, _ short: String? = nil) -> [String] {
+        zip(self, dropFirst() + [""]).compactMap { (word: String, next: String) -> String? in
+            if word == long || word == short { return next }
+            return ["\(long)=", short].compactMap(\.self).first(where: word.hasPrefix).map {
+                String(word.dropFirst($0.count))
+            }
         }
     }
 }

@@ -26,28 +26,32 @@ public struct ForwardChildCommand: Equatable, Sendable {
         at address: HostPort, variable: (String) -> String?, file: (_ path: String) -> String?
     ) throws(ConfigurationError) -> String? {
         let arguments = words.dropFirst().map { String(decoding: $0, as: UTF8.self) }
-        guard let tool = DatabaseTool(program: name) else {
+        let tool: DatabaseTool? = DatabaseTool(program: name)
+        if tool == nil || tool == .postgres {
             try checkPostgresService(arguments: arguments, at: address, variable: variable, file: file)
-            return nil
         }
+        guard let tool else { return nil }
 
         let options: String? = variable("HOME").flatMap { file("\($0)/.my.cnf") }
         if let bypass = tool.bypass(by: arguments, of: address, userOptions: options) {
             throw ConfigurationError("\(name) \(bypass)")
         }
-        if hasPlaceholder || tool == .mysqlClient { return nil }
+        if hasPlaceholder { return nil }
 
-        if arguments.contains(where: { $0.contains("{host}") }) {
-            // Without a port, the tool dials its default one. Only MySQL's tools read the port from a variable.
-            if tool.defaultPort == nil { return nil }
-            if address.port != 0, arguments.contains(where: { $0.contains(String(address.port)) }) { return nil }
-            if address.port == tool.defaultPort { return nil }
-        } else if arguments.contains(where: tool.isAddressArgument) {
-            return nil
+        // The tool needs the forward's port: from an argument, else from a variable, else as its default.
+        let addresses: [String] = tool.addresses(in: arguments)
+        let ports: [UInt16] = addresses.compactMap(DatabaseTool.port)
+        if ports.contains(address.port) { return nil }
+        if let port = ports.last {
+            throw ConfigurationError(
+                "\(name) would use port \(port), not the forward's: instead, add the options \(tool.addressArguments)")
         }
 
-        if address.port == tool.defaultPort, HostClassifier.isWildcardOrLocalhost(address.host), address.host != "::1" {
-            return nil
+        let isDefaultHost: Bool = HostClassifier.isWildcardOrLocalhost(address.host) && address.host != "::1"
+        switch tool {
+        case .postgres, .mysqlClient: return nil
+        case .mysql: if !addresses.isEmpty { return nil }
+        case .redis, .mongo: if address.port == tool.defaultPort, isDefaultHost || !addresses.isEmpty { return nil }
         }
 
         // No file can know a port that the forward has yet to choose.
