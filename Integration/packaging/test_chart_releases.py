@@ -122,6 +122,8 @@ def test_with_any_tag_a_changed_access_rule_restarts_no_node(helm, image):
 def test_routes_have_timeouts_unless_the_gateway_refuses_them(helm, flags, has_timeouts):
     [rule] = helm.template(*flags.split(), values=values("gateway"))["HTTPRoute", "web-piko-proxy"]["spec"]["rules"]
     assert ("timeouts" in rule) == has_timeouts
+    removed = [name for each in rule.get("filters", []) for name in each["requestHeaderModifier"]["remove"]]
+    assert ("Forwarded" in removed) == has_timeouts, "the gateways of AWS refuse this filter too"
 
 
 @pytest.mark.parametrize(("chart", "name"), [("piko", "defaults"), ("piko-agent", "agents")])

@@ -15,6 +15,7 @@ from harness.usage import eventually
 
 pytestmark = [pytest.mark.plain("the proxies speak plain HTTP to the server"), pytest.mark.tokenless("the requests have no tokens")]
 FORGED = {"X-Forwarded-For": "127.0.0.8", "X-Forwarded-Host": "forged.test", "X-Forwarded-Proto": "forged"}
+FORGED |= {"Forwarded": "host=forged.test"}
 
 
 def for_containers(name):
@@ -60,5 +61,6 @@ def test_the_service_gets_the_true_address_host_and_scheme(piko, authority, serv
             assert request.get("x-forwarded-for").endswith(b"127.0.0.9, 127.0.0.1")
             assert request.get("x-forwarded-host") == host.encode()
             assert request.get("x-forwarded-proto") == scheme.encode()
+            assert [field for field in FORGED if b"forged" in b"".join(request.head.all(field))] == []
     finally:
         ingress.end(signal.SIGTERM)

@@ -12,15 +12,19 @@ http:
       rule: Host(`piko.example.com`) && PathPrefix(`/piko/`)
       priority: 2
       service: agents
-      middlewares: [failover]
+      middlewares: [unforged, failover]
       tls: {}
     clients:
       rule: HostRegexp(`^(.+\.)?piko\.example\.com$`)
       priority: 1
       service: clients
-      middlewares: [failover]
+      middlewares: [unforged, failover]
       tls: {}
   middlewares:
+    unforged:  # piko trusts the headers of its proxy. Traefik replaces the other X-Forwarded headers itself.
+      headers:
+        customRequestHeaders:
+          Forwarded: ""
     failover:
       retry: {attempts: 3}  # only if a node does not accept the connection
   serversTransports:

@@ -119,7 +119,12 @@ redirect: {{ . }}
 {{- omit (include "piko.ports" . | fromYaml) "proxy" "redirect" "upstream" "admin" | toYaml }}
 {{- end }}
 
-{{- /* Whether routes have `timeouts`. The gateways of GKE and AWS refuse them, and Envoy Gateway needs them. */ -}}
+{{- /* Nodes trust the headers of the gateway, so it must drop those of its clients. The gateways of AWS refuse this. */ -}}
+{{- define "piko.forwardedFilter" -}}
+{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Forwarded, X-Forwarded-Host]}}
+{{- end }}
+
+{{- /* Whether routes have `timeouts` and that filter. The gateways of GKE and AWS refuse `timeouts`; Envoy Gateway needs them. */ -}}
 {{- define "piko.routeTimeouts" -}}
 {{- $apis := join " " .Capabilities.APIVersions }}
 {{- if kindIs "bool" .Values.gateway.timeouts }}
