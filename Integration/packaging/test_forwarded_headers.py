@@ -15,7 +15,8 @@ from harness.usage import eventually
 
 pytestmark = [pytest.mark.plain("the proxies speak plain HTTP to the server"), pytest.mark.tokenless("the requests have no tokens")]
 FORGED = {"X-Forwarded-For": "127.0.0.8", "X-Forwarded-Host": "forged.test", "X-Forwarded-Proto": "forged"}
-FORGED |= {"Forwarded": "host=forged.test"}
+FORGED |= {"Forwarded": "host=forged.test", "X-Real-IP": "forged"}
+FORGED |= {f"X-Forwarded-{name}": "forged" for name in ("Port", "Ssl", "Scheme", "Prefix")}
 
 
 def for_containers(name):

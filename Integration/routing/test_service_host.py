@@ -5,6 +5,7 @@ import json
 import pathlib
 import signal
 import subprocess
+from collections.abc import Sequence
 
 import pytest
 from harness.certificates import Authority
@@ -22,12 +23,12 @@ FORGED = ["X-Forwarded-Host: forged.test", "X-Forwarded-Proto: forged", "Forward
 NAMES = "host", "x-forwarded-host", "x-forwarded-proto", "forwarded"
 
 
-def received(service: Service, url: str, headers: list[str], *flags: str) -> list[str]:
-    """All values of each of NAMES, as the service gets them."""
+def received(service: Service, url: str, headers: list[str], *flags: str, names: Sequence[str] = NAMES) -> list[str]:
+    """All values of each of the names, as the service gets them."""
     command = ["curl", "-fsSk", "--noproxy", "*", *flags, *(f"-H{header}" for header in headers), url]
     assert subprocess.check_output(command, timeout=PATIENCE) == b"hello"
     head = service.request().head
-    return [b"|".join(head.all(name)).decode() for name in NAMES]
+    return [b"|".join(head.all(name)).decode() for name in names]
 
 
 def cluster(piko: Piko, service: Service, folder: pathlib.Path, **keys: object) -> tuple[Node, Node]:
@@ -73,6 +74,18 @@ def test_only_a_trusted_proxy_sets_the_forwarded_host_and_scheme(piko, service, 
         sent = node.proxy_url, [f"Host: {OWN}", *FORGED], version, "--interface"
         assert received(service, *sent, "127.0.0.3") == [OWN, OWN, "http", ""]
         assert received(service, *sent, "127.0.0.2") == [OWN, "forged.test", "forged", "host=forged.test"]
+
+
+@pytest.mark.parametrize("version", ["--http1.1", "--http2-prior-knowledge"])
+def test_only_a_trusted_proxy_sets_the_real_ip_port_and_prefix(piko, service, tmp_path, version: str) -> None:
+    forwarded = ["x-real-ip", "x-forwarded-port", "x-forwarded-ssl", "x-forwarded-scheme", "x-forwarded-prefix"]
+    aliases, others = ["x_real_ip", "x-forwarded_port"], ["x-real-id", "x-forwarded-user", "x_other"]
+    names = forwarded + aliases + others
+    for node in cluster(piko, service, tmp_path, proxy={"trusted_proxies": ["127.0.0.2"]}):
+        for source, expected in (("127.0.0.3", others), ("127.0.0.2", forwarded + others)):
+            sent = [f"Host: {OWN}", *(f"{name}: 1" for name in names)]
+            values = received(service, node.proxy_url, sent, version, "--interface", source, names=names)
+            assert [name for name, value in zip(names, values, strict=True) if value] == expected
 
 
 def test_a_server_with_tls_replaces_the_forwarded_host_and_scheme(piko, service, authority: Authority) -> None:

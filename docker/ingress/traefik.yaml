@@ -21,10 +21,12 @@ http:
       middlewares: [unforged, failover]
       tls: {}
   middlewares:
-    unforged:  # piko trusts the headers of its proxy. Traefik replaces the other X-Forwarded headers itself.
+    unforged:  # piko trusts the headers of its proxy. Traefik replaces the other forwarded headers itself.
       headers:
         customRequestHeaders:
           Forwarded: ""
+          X-Forwarded-Ssl: ""
+          X-Forwarded-Scheme: ""
     failover:
       retry: {attempts: 3}  # only if a node does not accept the connection
   serversTransports:

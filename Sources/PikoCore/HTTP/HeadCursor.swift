@@ -99,8 +99,8 @@ struct HeadCursor {
         guard byte(at) == ByteClass.colon, nameCount > 0, nameCount <= 0xffff else { throw nameFault(nameCount) }
         at &+= 1
         while at < end, ByteClass.isOptionalSpace(byte(at)) { at &+= 1 }
-        let known = KnownField(name: base + name, count: nameCount)
-        if known == .other && !isPlain && KnownField.isAlias(base + name, nameCount) { throw .badFieldName }
+        var known = KnownField(name: base + name, count: nameCount)
+        if known == .other && !isPlain { known = try KnownField.unusual(name: base + name, count: nameCount) }
         let value = at
         try skipText()
         try skipLineEnd(or: .badFieldValue)

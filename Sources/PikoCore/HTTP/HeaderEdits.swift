@@ -36,7 +36,7 @@ public struct HeaderEdits: Equatable, Sendable {
         switch known {
         case .other, .authorization, .cookie, .setCookie, .date, .server, .contentType, .contentEncoding, .cacheControl,
             .location, .forwarded, .via, .xForwardedFor, .xForwardedProto, .xForwardedHost, .origin, .destination,
-            .condition, .xPikoUser, .xPikoEmail, .xPikoGroups:
+            .condition, .xPikoUser, .xPikoEmail, .xPikoGroups, .otherForwarded:
             return true
         default: return false
         }

@@ -25,6 +25,9 @@ public enum KnownField: UInt8, Sendable {
     case accept, xRequestID, xPikoCause, xPikoNoLength, xPikoHTTP1, xPikoSilence, xPikoAgents, altSvc, origin
     // WebDAV (RFC 4918 10): they contain addresses.
     case destination, condition
+    // X-Real-IP and X-Forwarded-Port, -Ssl, -Scheme and -Prefix, which only services read; and one of these names with
+    // other punctuation.
+    case otherForwarded, otherForwardedAlias
 
     /// Whether the field is always hop-by-hop, even if Connection does not nominate it.
     @inline(__always)
@@ -49,20 +52,30 @@ extension KnownField {
 
     /// Whether a name equals one of the message's own fields, or one that a node adds, except for its punctuation. Such
     /// a field could carry a value that Piko never checked.
-    static func isAlias(_ name: UnsafeRawPointer, _ count: Int) -> Bool {
-        if count > 24 { return false }
-        for at in 0..<count {
-            let byte = name.load(fromByteOffset: at, as: UInt8.self)
-            if byte != UInt8(ascii: "-"), folded(byte) == UInt8(ascii: "-") { return isPunctuated(name, count) }
-        }
-        return false
+    static func isAlias(_ name: UnsafeRawPointer, _ count: Int) -> Bool { aliased(name, count).isSpoofable }
+
+    /// Classifies a name that `init` does not know, and that has other bytes than letters and hyphens.
+    static func unusual(name: UnsafeRawPointer, count: Int) throws(HeadFault) -> KnownField {
+        let field: KnownField = aliased(name, count)
+        if field.isSpoofable { throw .badFieldName }
+        // No error, because X-Real_IP is a common typo in the configuration of proxies.
+        return field == .otherForwarded ? .otherForwardedAlias : .other
     }
 
-    private static func isPunctuated(_ name: UnsafeRawPointer, _ count: Int) -> Bool {
+    private static func aliased(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {
+        if count > 24 { return .other }
+        for at in 0..<count {
+            let byte = name.load(fromByteOffset: at, as: UInt8.self)
+            if byte != UInt8(ascii: "-"), folded(byte) == UInt8(ascii: "-") { return findFolded(name, count) }
+        }
+        return .other
+    }
+
+    private static func findFolded(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {
         withUnsafeTemporaryAllocation(byteCount: 24, alignment: 8) { copy in
             for at in 0..<count { copy[at] = folded(name.load(fromByteOffset: at, as: UInt8.self)) }
-            guard let start = copy.baseAddress else { return false }
-            return KnownField(name: start, count: count).isSpoofable
+            guard let start = copy.baseAddress else { return .other }
+            return KnownField(name: start, count: count)
         }
     }
 
@@ -86,7 +99,7 @@ extension KnownField {
             let found = named(name, count, "upgrade", .upgrade, "trailer", .trailer)
             return found != .other ? found : named(name, count, "alt-svc", .altSvc)
         case 8: return named(name, count, "location", .location)
-        case 9: return named(name, count, "forwarded", .forwarded)
+        case 9: return named(name, count, "forwarded", .forwarded, "x-real-ip", .otherForwarded)
         case 10: return findTen(name, count)
         case 11: return findEleven(name, count)
         case 12: return findTwelve(name, count)
@@ -139,10 +152,14 @@ extension KnownField {
 
     private static func findLong(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {
         switch count {
-        case 15: return named(name, count, "x-piko-endpoint", .xPikoEndpoint, "x-forwarded-for", .xForwardedFor)
+        case 15:
+            let found = named(name, count, "x-piko-endpoint", .xPikoEndpoint, "x-forwarded-for", .xForwardedFor)
+            return found != .other ? found : named(name, count, "x-forwarded-ssl", .otherForwarded)
         case 16: return findSixteen(name, count)
         case 17: return findSeventeen(name, count)
-        case 18: return named(name, count, "proxy-authenticate", .proxyAuthenticate)
+        case 18:
+            let found = named(name, count, "x-forwarded-scheme", .otherForwarded, "x-forwarded-prefix", .otherForwarded)
+            return found != .other ? found : named(name, count, "proxy-authenticate", .proxyAuthenticate)
         case 19: return named(name, count, "proxy-authorization", .proxyAuthorization)
         case 20: return findTwenty(name, count)
         case 21: return named(name, count, "sec-websocket-version", .secWebSocketVersion)
@@ -156,7 +173,8 @@ extension KnownField {
         let found = named(name, count, "proxy-connection", .proxyConnection, "content-encoding", .contentEncoding)
         if found != .other { return found }
         let added = named(name, count, "x-forwarded-host", .xForwardedHost, "x-piko-tenant-id", .xPikoTenantID)
-        return added != .other ? added : named(name, count, "x-piko-no-length", .xPikoNoLength)
+        if added != .other { return added }
+        return named(name, count, "x-piko-no-length", .xPikoNoLength, "x-forwarded-port", .otherForwarded)
     }
 
     private static func findSeventeen(_ name: UnsafeRawPointer, _ count: Int) -> KnownField {

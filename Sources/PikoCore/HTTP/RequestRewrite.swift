@@ -24,7 +24,8 @@ public struct RequestRewrite {
     public var proto: ForwardedProto?
     /// Adds X-Forwarded-Host with the request's Host if the request has none.
     public var addsForwardedHost = false
-    /// Removes X-Forwarded-Host, X-Forwarded-Proto and Forwarded, because their sender is not a trusted proxy.
+    /// Removes X-Forwarded-Host, X-Forwarded-Proto, Forwarded and `KnownField.otherForwarded`, because their sender is
+    /// not a trusted proxy.
     public var removesForwarded = false
     /// Replaces the request's Host, and each other field that names a host. nil keeps them.
     public var host: String?
@@ -153,10 +154,11 @@ extension RequestHead {
         case .xForwardedProto where rewrite.removesForwarded: return false
         case .xForwardedHost where rewrite.removesForwarded || rewrite.host != nil: return false
         case .forwarded: return !rewrite.removesForwarded && rewrite.host == nil
+        case .otherForwarded: return !rewrite.removesForwarded
         case .xForwardedProto: seen.forwardedProto = true
         case .xForwardedHost: seen.forwardedHost = true
         case .xPikoForward, .xPikoAuthorization, .xPikoNode, .xPikoMember, .xPikoHTTP1, .xPikoSilence,
-            .xPikoAgents, .xPikoCaller, .xPikoSearch:
+            .xPikoAgents, .xPikoCaller, .xPikoSearch, .otherForwardedAlias:
             return false
         case .xPikoUser, .xPikoEmail, .xPikoGroups: return rewrite.keepsIdentity
         case .cookie:

@@ -121,7 +121,7 @@ redirect: {{ . }}
 
 {{- /* Nodes trust the headers of the gateway, so it must drop those of its clients. The gateways of AWS refuse this. */ -}}
 {{- define "piko.forwardedFilter" -}}
-{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Forwarded, X-Forwarded-Host]}}
+{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Forwarded, X-Forwarded-Host, X-Real-IP, X-Forwarded-Port, X-Forwarded-Ssl, X-Forwarded-Scheme, X-Forwarded-Prefix]}}
 {{- end }}
 
 {{- /* Whether routes have `timeouts` and that filter. The gateways of GKE and AWS refuse `timeouts`; Envoy Gateway needs them. */ -}}
