@@ -16,10 +16,12 @@ import Testing
 struct UserClaimsTests {
     private static let microsoft = "https://login.microsoftonline.com/00000000-0000-0000-0000-000000000000/v2.0"
 
-    private func judge(_ claims: String, _ issuer: String = microsoft, trust: Bool = true) throws -> (Bool, String) {
+    private func judge(
+        _ claims: String, _ issuer: String = microsoft, trust: Bool = true, email: String = "ann@example.com"
+    ) throws -> (Bool, String) {
         var login = LoginConfiguration()
         (login.issuer, login.trustEmail) = (issuer, trust)
-        let text = "{\"sub\": \"1\", \"email\": \"ann@example.com\"\(claims)}"
+        let text = "{\"sub\": \"1\", \"email\": \"\(email)\"\(claims)}"
         let (counts, hint) = try JSONDecoder().decode(UserClaims.self, from: Data(text.utf8)).evaluateEmailTrust(
             under: login)
         return (counts, hint ?? "")
@@ -40,6 +42,21 @@ struct UserClaimsTests {
         #expect(counts && hint.contains("add the optional claims email and xms_edov"))
         #expect(try judge("", "https://id.example.com") == (true, ""))
         #expect(try judge("", "https://id.example.com", trust: false).1.contains("login.trust_email"))
+    }
+
+    @Test("the company address of a private Google account counts only with trust_email")
+    func privateGoogleAccounts() throws {
+        let google: String = "https://accounts.google.com"
+        let verified: String = ", \"email_verified\": true"
+        let (counts, hint): (Bool, String) = try judge(verified, google, trust: false)
+        #expect(!counts && hint.contains("login.trust_email"))
+        #expect(try judge(verified, google) == (true, ""))
+        #expect(try judge(verified, "https://id.example.com", trust: false) == (true, ""))
+        // A Workspace can have several domains.
+        #expect(try judge("\(verified), \"hd\": \"example.org\"", google, trust: false) == (true, ""))
+        for (email, counts) in [("ann@Gmail.com", true), ("ann@googlemail.com", true), ("ann@notgmail.com", false)] {
+            #expect(try judge(verified, google, trust: false, email: email).0 == counts, "\(email)")
+        }
     }
 
     private func identity(_ claims: String) throws -> (SSOIdentity?, hint: String) {

@@ -20,7 +20,9 @@ extension LoginConfiguration {
                 """),
             .init(
                 "trust_email", \.trustEmail, .boolean,
-                "Trust email addresses that the provider has not verified. Only for a provider that you control."),
+                """
+                Trust unverified email addresses, and those of private Google accounts. Users could impersonate others.
+                """),
         ]
     }
 

@@ -16,6 +16,8 @@ struct UserClaims: Decodable, Sendable {
     /// Microsoft Entra's claim `xms_edov`: whether the account's Entra tenant owns the domain of the email address; nil
     /// if the claim is missing. It matters because a guest can set any address in their own tenant.
     let isOfOwner: Bool?
+    /// Whether Google's claim `hd` is present: a Workspace or Cloud organization manages the account.
+    private var hasHostedDomain: Bool
     private(set) var username: String?
     private(set) var groups: [String]?
     /// Microsoft Entra omits the groups of a user who is in more than 200.
@@ -41,6 +43,7 @@ struct UserClaims: Decodable, Sendable {
         username = value("preferred_username")
         isVerified = value("email_verified", as: Bool.self) ?? (value("email_verified") == "true")
         isOfOwner = values.contains(ClaimName(stringValue: "xms_edov")) ? isTrue("xms_edov") : nil
+        hasHostedDomain = value("hd", as: String.self)?.isEmpty == false
 
         // Cognito prefixes the claim's name, and Auth0's custom claims are named by URLs.
         let urls = values.allKeys.map(\.stringValue).filter { $0.hasSuffix("/groups") }.sorted()
@@ -57,6 +60,7 @@ struct UserClaims: Decodable, Sendable {
         if email == nil || email == more.email && !isVerified {
             email = more.email
             isVerified = more.isVerified
+            hasHostedDomain = hasHostedDomain || more.hasHostedDomain
         }
         username = username ?? more.username
         groups = groups ?? more.groups
@@ -90,9 +94,15 @@ struct UserClaims: Decodable, Sendable {
 
     /// Whether access rules and services may use the email address, with advice for the operator's log.
     func evaluateEmailTrust(under configuration: LoginConfiguration) -> (counts: Bool, hint: String?) {
-        guard email != nil else { return (false, nil) }
+        guard let email else { return (false, nil) }
         if configuration.isMicrosoft, isOfOwner == false {
             return (false, "the address may be forged: it is not from the account's own tenant; use groups in rules")
+        }
+        // Google verifies the address of a private account once. The account outlives the mailbox.
+        if configuration.isGoogle, !hasHostedDomain, !configuration.trustEmail,
+            !["@gmail.com", "@googlemail.com"].contains(where: email.lowercased().hasSuffix)
+        {
+            return (false, "this private Google account may no longer own its address; see login.trust_email")
         }
         if isVerified { return (true, nil) }
         guard configuration.trustEmail else {
