@@ -9,6 +9,7 @@ import subprocess
 
 import pytest
 from harness.certificates import Authority
+from harness.people import Clock
 from harness.usage import eventually
 from peer.client import fetch
 from peer.service import Service, reply
@@ -190,6 +191,32 @@ def test_no_node_reads_what_is_for_such_a_service_while_its_agent_is_away(piko, 
         assert on_other[0] == 421
         node.stop()
         node = secure(piko, authority, ["proxy"], *flags, identity=identity)
+
+
+@passes_through
+@pytest.mark.parametrize("endpoint", ["vault", "Vault"])
+def test_a_wildcard_certificate_does_not_stand_in_for_an_offline_service_for_a_week(piko, authority, tmp_path, vault, endpoint):
+    def start(days):
+        clock.set(days * 86400)
+        return secure(piko, authority, ["proxy"], "--state-dir", tmp_path / "state", identity=identity, env=clock.env)
+
+    def status(label):
+        return page(node, f"{label}.{DOMAIN}", roots=authority.roots)[0]
+
+    clock, identity = Clock(tmp_path), authority.identity(names=WILDCARD)
+    node = start(0)
+    # The first agent stays connected for longer than a week.
+    for name, kind in ((endpoint, "tls"), ("web", "tls"), ("web", "http")):
+        process = agent(piko, authority, node, vault, ports=["proxy"], endpoint=name, kind=kind)
+        clock.set(8 * 86400)
+        process.stop()
+        eventually(lambda name=name: node.listeners(name) == 0)
+    assert (status("vault"), status("web")) == (0, 502)
+    for days, expected in ((14, 0), (16, 502)):
+        node.stop()
+        node = start(days)
+        assert (status("vault"), status("web")) == (expected, 502)
+    eventually(lambda: not any((tmp_path / "state/passed").iterdir()), what="no entry or tombstone stays")
 
 
 def test_a_name_with_a_certificate_gets_an_error_page_while_its_agent_is_away(piko, authority, tmp_path, service):

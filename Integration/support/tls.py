@@ -23,12 +23,12 @@ def identity(authority):
     return authority.identity()
 
 
-def secure(piko, authority, ports, *flags, identity=None, clients=None, host="127.0.0.1", context=None):
+def secure(piko, authority, ports, *flags, identity=None, clients=None, host="127.0.0.1", context=None, env=None):
     """A node whose `ports` use TLS. `context`: for the tests' own clients if the certificate is not for `host`."""
     identity = identity or authority.identity()
     words = [word for port in ports for word in identity.flags(f"{port}.tls")]
     words += [word for port in ports if clients for word in (f"--{port}.tls.client-cas", clients)]
-    node = piko.server(*words, *flags, host=host, wait=False)
+    node = piko.server(*words, *flags, host=host, wait=False, env=env)
     context = context or authority.context(identity if clients else None)
     tls.trusted.update((getattr(node, port), context) for port in ports)
     piko.until(node, lambda: node.ready)

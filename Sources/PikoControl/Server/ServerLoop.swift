@@ -462,6 +462,7 @@ final class ServerLoop: EndingLoop {
             recordAgentConnectionChange(of: tunnel, isOpen: false)
         }
         recordDisconnect(of: tunnel, error: error)
+        if tunnel.service.speaks == .tls { node.recordTLSPassthrough(.tls, of: tunnel.endpoint) }
         if tunnels.isEmpty { node.mainThread.wake() }
     }
 

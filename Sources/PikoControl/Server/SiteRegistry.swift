@@ -98,8 +98,8 @@ public final class SiteRegistry: Sendable {
     }
 
     /// Returns the host's site if this node must not terminate its TLS; otherwise nil. That applies to a service with
-    /// TLS passthrough. It also applies to an offline custom domain whose last agent used passthrough, or for which the
-    /// node has no certificate.
+    /// TLS passthrough. It also applies to an offline endpoint whose last agent used passthrough, and to an offline
+    /// custom domain for which the node has no certificate.
     func passthroughSite(
         of host: String, isServed: (String) -> Bool, keepsHostName: (String) -> Bool, hasCertificate: (String) -> Bool
     ) -> Site? {
@@ -109,9 +109,9 @@ public final class SiteRegistry: Sendable {
         }
 
         if usesTLSPassthrough(at: site) { return site }
-        guard site.isConfigured, !isServed(site.endpoint) else { return nil }
-        return table.withLock({ $0.lastAgentUsedTLSPassthrough(endpoint: site.endpoint) }) || !hasCertificate(host)
-            ? site : nil
+        let passedLast: Bool = table.withLock { $0.lastAgentUsedTLSPassthrough(at: site) }
+        guard passedLast || site.isConfigured, !isServed(site.endpoint) else { return nil }
+        return passedLast || !hasCertificate(host) ? site : nil
     }
 
     /// Whether a custom domain in `hosts` leads to the endpoint.

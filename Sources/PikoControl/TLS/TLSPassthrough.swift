@@ -46,8 +46,10 @@ extension ServerPhases {
 // MARK: While the agent is offline
 
 extension ServerNode {
-    /// The kind of table entry that marks an endpoint with a custom domain as using TLS passthrough.
+    /// The kind of table entry that marks an endpoint as using TLS passthrough.
     static let passthroughKind = TableKind(flag: "passed", text: "tls")
+    /// Agents choose the names of endpoints without a custom domain, so those entries expire.
+    private static let passthroughRetention: TimeAmount = .days(7)
 
     /// Keeps the sites in step with the table's entries about TLS passthrough.
     func observeStoredTLSPassthrough() {
@@ -58,19 +60,39 @@ extension ServerNode {
                 }
             }
         }
-        table.watch(Self.passthroughKind, onChange: read)
+        table.watch(Self.passthroughKind) { [weak self] names in
+            read(names)
+            guard let self else { return }
+
+            // An agent that stays connected for weeks causes no event, so its entry is renewed when it expires.
+            for name in names where table[Self.passthroughKind, name] == nil && registry.count(endpoint: name) > 0 {
+                if sites.usesTLSPassthrough(to: name) { recordTLSPassthrough(.tls, of: name) }
+            }
+        }
         read(table.entries(of: Self.passthroughKind).map(\.name))
     }
 
     /// Records whether an agent's service uses TLS passthrough. All nodes remember it, even across restarts, so that
     /// none decrypts the service's requests while the agent is offline.
     func recordTLSPassthrough(_ service: ServiceProtocol?, of endpoint: String) {
-        guard sites.hasCustomDomain(endpoint) else { return }
         let passes = service == .tls || sites.usesTLSPassthrough(to: endpoint)
-        guard passes != (table[Self.passthroughKind, endpoint] != nil) else { return }
+        let expiry: WallTime? = table[Self.passthroughKind, endpoint]?.expiry
 
+        if !passes {
+            // A tombstone expires with its entry.
+            if let expiry { storeTLSPassthrough(false, of: endpoint, until: expiry) }
+        } else if sites.hasCustomDomain(endpoint) {
+            if expiry != .distantFuture { storeTLSPassthrough(true, of: endpoint, until: .distantFuture) }
+        } else if expiry ?? .epoch < WallTime.now + Self.passthroughRetention - .hours(1),
+            agents.chargeTableQuota(Self.passthroughKind, named: endpoint, for: endpoint)
+        {
+            storeTLSPassthrough(true, of: endpoint, until: WallTime.now + Self.passthroughRetention)
+        }
+    }
+
+    private func storeTLSPassthrough(_ passes: Bool, of endpoint: String, until end: WallTime) {
         do throws(TableWriteError) {
-            try table.write(Self.passthroughKind, named: endpoint, value: passes ? () : nil)
+            try table.write(Self.passthroughKind, named: endpoint, value: passes ? () : nil, end: end)
         } catch {
             log.error("the shared table has no room for an endpoint") { $0.add("endpoint_id", endpoint) }
         }

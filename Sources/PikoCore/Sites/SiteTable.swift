@@ -24,8 +24,9 @@ public struct SiteTable: Sendable {
     /// The endpoints with TLS passthrough, on this node and on peers.
     private var passedHere: Set<String> = []
     private var passedElsewhere: Set<String> = []
-    /// The endpoints of custom domains whose last agent used TLS passthrough.
+    /// The endpoints whose last agent used TLS passthrough, and their index for host names.
     private var passedLast: Set<String> = []
+    private var passedLastFolded: FoldedNames = FoldedNames()
     private var parts = PathRouteTable()
     private var hosts: CustomDomains?
     private var access: AccessRules?
@@ -83,6 +84,7 @@ public struct SiteTable: Sendable {
     /// Records whether the endpoint's last agent used TLS passthrough.
     public mutating func set(_ endpoint: String, lastPassedTLS isPassed: Bool) {
         if isPassed { passedLast.insert(endpoint) } else { passedLast.remove(endpoint) }
+        _ = passedLastFolded.set(endpoint, isServed: isPassed)
     }
 
     /// Records whether a route had an agent recently.
@@ -223,6 +225,13 @@ public struct SiteTable: Sendable {
 
     /// Whether the endpoint's last agent used TLS passthrough.
     public func lastAgentUsedTLSPassthrough(endpoint: String) -> Bool { passedLast.contains(endpoint) }
+
+    /// The same for the site of a host name. An offline agent must not block the server's own host name.
+    public func lastAgentUsedTLSPassthrough(at site: Site) -> Bool {
+        if site.isConfigured { return passedLast.contains(site.endpoint) }
+        guard !site.isForeign, !site.acceptsAgents else { return false }
+        return passedLast.contains(site.endpoint) || passedLastFolded.meant(by: site.endpoint) != nil
+    }
 
     /// Whether the host is `domain` or `address` itself. piko answers there, so no service gets its TLS connections.
     public func isServerDomain(_ host: String) -> Bool {
