@@ -4,10 +4,12 @@
 import contextlib
 import os
 import pathlib
+import queue
 import signal
 import socket
 import subprocess
 import time
+import tty
 from collections.abc import Iterator
 
 import pytest
@@ -94,15 +96,32 @@ def test_a_service_that_half_closes_first_gets_the_whole_input(command: list[str
     eventually(lambda: received == [body])
 
 
-def test_it_exits_after_the_service_has_ended_although_its_input_stays_open(command: list[str], service: Service) -> None:
-    service.fresh(lambda conn, _: (conn.reply(200, BODY), conn.sock.shutdown(socket.SHUT_WR)))
+def test_a_service_that_has_half_closed_gets_the_input_after_a_pause(command: list[str], service: Service) -> None:
+    def read_after_the_end(conn: Connection, _: object) -> None:
+        conn.reply(200, BODY)
+        conn.sock.shutdown(socket.SHUT_WR)
+        received.put(conn.read_to_end())
+
+    received: queue.Queue[bytes] = queue.Queue()
+    service.fresh(read_after_the_end)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as forward:
         try:
-            forward.stdin.write(REQUEST)
-            assert forward.stdout.read().endswith(BODY)
-            assert forward.wait(PATIENCE) == 0
+            forward.stdin.write(REQUEST + b"first ")
+            assert forward.stdout.read().endswith(BODY), "the output ends while the input is open"
+            time.sleep(1.5)
+            forward.communicate(b"second", timeout=PATIENCE)
+            assert (received.get(timeout=PATIENCE), forward.returncode) == (b"first second", 0)
         finally:
             forward.kill()
+
+
+def test_in_a_terminal_it_exits_when_the_service_has_ended(command: list[str], service: Service) -> None:
+    service.fresh(lambda conn, _: (conn.reply(200, BODY), conn.sock.shutdown(socket.SHUT_WR)))
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as source:
+        tty.setraw(source)
+        keys.write(REQUEST)
+        assert subprocess.run(command, stdin=source, stdout=subprocess.PIPE, timeout=PATIENCE, check=True).stdout.endswith(BODY)
 
 
 @pytest.mark.parametrize("source", ["pipe", "file"])

@@ -11,7 +11,6 @@
 #include "core/gather.h"
 #include "core/loop_uv.h"
 #include "core/stream_core.h"
-#include "cuv_timer.h"
 #include "cuv_unix.h"
 #include "system/system.h"
 
@@ -19,7 +18,6 @@ enum {
     SPANS = 32,             // maximum number of spans per system call
     BULK_BYTES = 1 << 20,   // a direction that has carried this much gets a larger pipe
     PIPE_BYTES = 1 << 20,   // the most that Linux allows an ordinary user; with 256 KiB, a download costs twice the CPU
-    PAUSE_MS = 1000,        // after the end of the output, such a pause ends the input too
 };
 
 typedef struct stdio_stream {
@@ -30,7 +28,6 @@ typedef struct stdio_stream {
     size_t writing;         // bytes at the start of the queue that libuv is writing
     cuv_hook read_file;
     cuv_hook stop;
-    cuv_timer *pause;       // exists after the end of the output, and runs while the input is awaited
     int references;         // the stream and the two handles
     int flags[2];           // original flags of input and output; libuv changes them, and other programs share them
     bool has_grown[2];
@@ -42,6 +39,7 @@ typedef struct stdio_stream {
 
 static bool is_open(const stdio_stream *s) { return !(s->base.flags & CUV_S_CLOSING); }
 static bool has_descriptors(const stdio_stream *s) { return !uv_is_closing((const uv_handle_t *)&s->in); }
+static bool has_output(const stdio_stream *s) { return !uv_is_closing((const uv_handle_t *)&s->out); }
 
 // A pipe of the default size takes a quarter of one read from the network, and each part costs a wake-up.
 static void grow_pipe_for_bulk(stdio_stream *s, int fd, uint64_t carried) {
@@ -70,9 +68,7 @@ static void close_descriptors(stdio_stream *s, int status) {
     cuv_hook_cancel(&s->stop);
     cuv_hook_cancel(&s->read_file);
     uv_close((uv_handle_t *)&s->in, on_handle_closed);
-    if (!s->pause) uv_close((uv_handle_t *)&s->out, on_handle_closed);
-    cuv_timer_free(s->pause);
-    s->pause = NULL;
+    if (has_output(s)) uv_close((uv_handle_t *)&s->out, on_handle_closed);
 }
 
 // The stream's user sees what a TCP client would cause. `on_end` gets the real error.
@@ -85,8 +81,7 @@ static void fail(stdio_stream *s, int error) {
 
 static void on_loop_stop(cuv_hook *hook) { fail(CUV_CONTAINER(hook, stdio_stream, stop), CUV_E_ABORTED); }
 
-static void end_input(void *ctx) {
-    stdio_stream *s = ctx;
+static void end_input(stdio_stream *s) {
     close_descriptors(s, 0);
     if (is_open(s)) cuv_loop_soon(s->base.loop, &s->read_file);
 }
@@ -103,16 +98,11 @@ static void close_output(stdio_stream *s) {
     close(null);
 }
 
-// A service that has half-closed still reads. One that has closed looks the same, and the input may never end.
+// A service that has half-closed still reads. One that has closed looks the same, so a terminal does not wait.
 static void end_if_written(stdio_stream *s) {
     if (s->queue.count > 0 || !(s->base.flags & (CUV_S_SHUT | CUV_S_CLOSING)) || !has_descriptors(s)) return;
     if (!is_open(s) || (s->base.flags & CUV_S_ENDED) || isatty(STDIN_FILENO)) return end_input(s);
-
-    if (s->pause) return;
-    s->pause = cuv_timer_new(s->base.loop, end_input, s);
-    if (!s->pause) return fail(s, CUV_E_NO_MEMORY);
-    close_output(s);
-    if (s->base.flags & CUV_S_FLOWING) cuv_timer_arm(s->pause, PAUSE_MS);
+    if (has_output(s)) close_output(s);
 }
 
 // Reading.
@@ -127,7 +117,6 @@ static void stop_reading(cuv_stream *stream) {
     stdio_stream *s = (stdio_stream *)stream;
     if (!has_descriptors(s)) return;
     cuv_hook_cancel(&s->read_file);
-    if (s->pause) cuv_timer_disarm(s->pause);
     uv_read_stop((uv_stream_t *)&s->in);
 }
 
@@ -141,7 +130,6 @@ static void on_read(uv_stream_t *handle, ssize_t count, const uv_buf_t *buf) {
     if (count == UV_EOF) return cuv_stream_deliver_end(&s->base);
     if (count < 0) return fail(s, (int)count);
 
-    if (s->pause) cuv_timer_arm(s->pause, PAUSE_MS);
     cuv_buf *read = loop->scratch;
     read->end = (uint32_t)count;
     int error = cuv_gather_deliver(&s->base, read);
@@ -165,7 +153,6 @@ static void on_read_file(cuv_hook *hook) {
 static void start_reading(cuv_stream *stream) {
     stdio_stream *s = (stdio_stream *)stream;
     if (!has_descriptors(s) || stream->flags & CUV_S_ENDED) return;
-    if (s->pause) cuv_timer_arm(s->pause, PAUSE_MS);
     if (s->reads_file) return cuv_loop_soon(stream->loop, &s->read_file);
     int error = uv_read_start((uv_stream_t *)&s->in, on_alloc, on_read);
     if (error < 0 && error != UV_EALREADY) fail(s, error);
