@@ -2,6 +2,7 @@
 # The life of a client connection: keep-alive, pipelining, early responses, disconnects; and the connections between
 # agent and service.
 
+import queue
 import threading
 import time
 
@@ -187,6 +188,27 @@ def test_an_early_answer_does_not_cut_the_upload(web):
         client.send(b"x" * total)
         assert http1.read_chunk(client.wire) == b"%d" % total
         assert http1.read_chunk(client.wire) == b""
+
+
+@pytest.mark.parametrize("status, expected", [(202, b"first second"), (413, None)])
+def test_an_upload_may_pause_after_an_early_success_but_not_after_an_error(web, status, expected):
+    def handler(conn, head):
+        conn.reply(status)
+        try:
+            received.put(conn.read_body(head).body)
+        except (Ended, OSError):
+            received.put(None)
+            conn.close()
+
+    received = queue.Queue()
+    with web.serve(handler).client() as client:
+        fields = [("Host", "a.b"), ("X-Piko-Endpoint", web.endpoint), ("Transfer-Encoding", "chunked")]
+        client.send(http1.head_bytes("POST / HTTP/1.1", fields) + b"6\r\nfirst \r\n")
+        assert client.response().status == status
+        if expected:
+            time.sleep(3)
+            client.send(b"6\r\nsecond\r\n0\r\n\r\n")
+        assert received.get(timeout=10) == expected
 
 
 def test_an_early_response_is_not_lost_if_the_service_closes(web):

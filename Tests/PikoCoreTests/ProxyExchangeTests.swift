@@ -329,12 +329,19 @@ import Testing
         #expect(run.on(.uploadEnded(.complete)) == [.releaseUpstream(reusable: true), .finish(.complete, .keep)])
     }
 
-    @Test("early response: a client that stops sending its body is disconnected after the response")
-    func earlyThenStill() {
+    @Test(
+        "early response: a stalled upload ends after 30 s if the service has accepted it, and otherwise after 1 s",
+        arguments: [(202, 30), (307, 1), (413, 1)] as [(UInt16, Int)])
+    func earlyThenStill(status: UInt16, seconds: Int) {
         var run = Run(post(), .streamed)
         run.on(.upstreamOpened(confirmed: true, isLast: false))
-        run.on(.responseHead(response()))
+        var head: ResponseTraits = response()
+        head.status = status
+        run.on(.responseHead(head))
         run.on(.downloadEnded(.complete))
+        for _ in 1..<seconds { run.on(.lingerFired(moving: false)) }
+        #expect(run.on(.lingerFired(moving: true)) == [.startLinger])
+        for _ in 1..<seconds { #expect(run.on(.lingerFired(moving: false)) == [.startLinger]) }
         #expect(run.on(.lingerFired(moving: false)) == [.stopUpload, .abortUpstream, .finish(.complete, .close)])
     }
 

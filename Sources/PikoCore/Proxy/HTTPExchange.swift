@@ -49,6 +49,8 @@ public struct HTTPExchange: Sendable {
     /// Maximum number of heads in one response, including interim ones. It stops services that send interim heads
     /// endlessly.
     static let maxHeads = 100
+    /// For how many seconds an upload may stall after a complete 2xx response. After any other, one second ends it.
+    static let maxStallAfterSuccess: UInt8 = 30
 
     public private(set) var phase = Phase.selecting
     private let request: RequestTraits
@@ -65,6 +67,9 @@ public struct HTTPExchange: Sendable {
     private var sawContinue = false
     /// Whether the service keeps reading the request's body after its response.
     private var canFinishUpload = false
+    /// Whether the response tells the client that its body is accepted.
+    private var isAccepted: Bool = false
+    private var stalledSeconds: UInt8 = 0
     private var isReusable = false
     /// Whether the client's connection stays open after the response.
     public private(set) var keepsClient = false
@@ -275,6 +280,8 @@ extension HTTPExchange {
         phase = .responding
         isReusable = head.keepAlive
         canFinishUpload = head.keepAlive && (sawContinue || !request.expectsContinue) && upload != .broken
+        // A gRPC call ends with its response, which has status 200 even for an error.
+        isAccepted = head.status < 300 && !request.isGRPC
         let needsClose = head.framing == .untilClose || (request.version == .http10 && head.framing == .chunked)
         showsBreak = !needsClose
         let losesLogin = endsWithUpstream && !head.keepAlive
@@ -318,7 +325,9 @@ extension HTTPExchange {
 
     private mutating func lingerFired(_ moving: Bool) -> Directives {
         guard phase == .finishing else { return Directives() }
-        return moving ? Directives(.startLinger) : breakOff(.complete, .close)
+        stalledSeconds = moving ? 0 : stalledSeconds + 1
+        let limit: UInt8 = isAccepted ? Self.maxStallAfterSuccess : 1
+        return stalledSeconds < limit ? Directives(.startLinger) : breakOff(.complete, .close)
     }
 }
 
