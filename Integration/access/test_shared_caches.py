@@ -167,6 +167,16 @@ def test_a_cache_stores_public_responses_but_not_under_the_name_of_another_endpo
     assert planted.status == 200 and cluster.get(cache, "open", "/app.js").body != planted.body
 
 
+def test_a_cache_that_ignores_vary_does_not_mix_up_endpoints_that_share_a_host_name(cluster, cache):
+    def body(endpoint, path):
+        response = cluster.get(cache, "127.0.0.1", path, [("x-piko-endpoint", endpoint)])
+        assert response.status == 200
+        return response.body
+
+    assert body("open", "/shared.js") != body("other", "/shared.js")
+    assert body("checked-docs", "/assets/listed.js") == body("checked-docs", "/assets/listed.js")
+
+
 def test_protected_responses_lose_the_fields_for_shared_caches(cluster, node):
     # At a public path, the service learns the name of a user who has logged in.
     for host, folder, credentials in [*protected(cluster), ("sso", "/assets", cluster.login)]:
@@ -211,7 +221,7 @@ def test_a_response_varies_by_the_header_that_chose_its_endpoint(cluster, node):
                             (["Cookie", "*"], "*")]:
         cluster.service.fresh(reply(headers=[("Vary", line) for line in lines]))
         response = cluster.get(node, "127.0.0.1", "/", named)
-        assert (response.get("vary"), response.get("cache-control")) == (expected.encode(), None)
+        assert (response.get("vary"), response.get("cache-control")) == (expected.encode(), b"private")
 
     cluster.service.fresh(reply())
     for host in ("OPEN", "www.shop.test"):

@@ -42,7 +42,7 @@ extension ProxyConfiguration {
             ConfigurationKey(
                 "shared_caching", \.sharedCaching,
                 .texts("a list of endpoints such as shop or dev-*") { EndpointRoutePattern($0) != nil },
-                "Protected endpoints, such as docs-*, that a CDN may cache. It must check access itself. Default: none."
+                "Endpoints, such as docs-*, that a CDN may cache. It must check access, and obey Vary. Default: none."
             ).unset(by: "[]"),
             .init(
                 "tcp_must_be_declared", \.tcpMustBeDeclared, .boolean,

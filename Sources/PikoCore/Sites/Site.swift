@@ -81,8 +81,12 @@ public final class Site: Sendable {
         rules = EndpointRules(for: endpoint ?? "", by: access)
         pathLength = self.parts.reduce(rules.pathLength) { max($0, $1.pathLength) }
 
-        protectedCaching = access?.allowsSharedCaching(of: endpoint ?? "") == true ? caching : .forbidden
-        publicCaching = access?.needsCertificate == true ? protectedCaching : caching
+        let isListed: Bool = access?.allowsSharedCaching(of: endpoint ?? "") == true
+        protectedCaching = isListed ? caching : .forbidden
+        // Some CDNs ignore Vary, and would serve the response for each endpoint that shares this host name.
+        let sharesHost: Bool = hasField && caching.contains(.perEndpoint) && !isListed
+        let ofPublic: SharedCaching = sharesHost ? caching.union(.forbidden) : caching
+        publicCaching = access?.needsCertificate == true ? protectedCaching : ofPublic
     }
 
     /// Returns a site with the same host name but another endpoint, for reserved paths that name the endpoint.
