@@ -80,6 +80,23 @@ def test_a_person_logs_in_with_the_browser_and_connects_by_name(office, service)
     port.wait_line(lambda line: "run 'piko login'" in line.get("error", ""))
 
 
+def test_a_logout_that_no_node_stores_is_not_confirmed(piko):
+    flags = "--upstream.auth.hmac-secret-key", AGENTS
+    with contextlib.closing(Office(piko, RULES, *flags, env={"STATE_DIRECTORY": ""})) as office:
+        ann, bob = Person(office, "ann"), Person(office, "bob")
+        ann.log_in()
+        copy, command = ann.bearer, ann.run("logout")
+        out = command.communicate(timeout=20)[0]
+        assert (command.returncode, ann.file.exists()) == (1, False) and "the logout is not stored" in out
+        assert fetch(office.node.proxy, "web", headers=[copy]).status == 401, "it applies until the restart"
+
+        bob.log_in()
+        page = bob.browser.send(f"{office.url}/_piko/logout", "POST", [*Browser.PAGE, ("Origin", office.url)], b"")
+        assert page.status == 507 and b"could not store" in page.body
+        assert any(b"piko-login=;" in line for line in page.head.all("set-cookie"))
+        office.node.wait_line(lambda line: line["msg"] == "logout not stored" and line["error"] == "set state_dir")
+
+
 def test_a_forward_that_reads_its_configuration_after_a_logout_continues_with_the_next_login(office, service):
     office.piko.agent("tcp", office.node, "db-orders", service.addr, "--connect.token", token(key=AGENTS))
     ann = Person(office, "ann", groups=["dba"])

@@ -57,11 +57,11 @@ def changeable():
 
 
 def takes_changes(command):
-    """Whether the admin port of a server may have authentication, by its flags or its file."""
+    """Whether a server may have SSO, or authentication on its admin port, by its flags or its file."""
     words = [str(word) for word in command]
     files = [pathlib.Path(path) for flag, path in itertools.pairwise(words) if flag == "--config.path"]
     text = " ".join(file.read_text(errors="replace") for file in files if file.is_file())
-    flags = "--admin.auth", "--admin.allow", "--secret-file"
+    flags = "--admin.auth", "--admin.allow", "--secret-file", "--login.issuer"
     return "admin" in text or "secret_file" in text or any(word.startswith(flags) for word in words)
 
 
@@ -182,7 +182,7 @@ class Piko:
         # No test has a certificate of a public CA, and OpenSSL 3.0 is slow to parse the system's bundle.
         options["env"] = {"SSL_CERT_FILE": "/dev/null", **(options.get("env") or {})}
         if kind is Node and "user" not in options and takes_changes(command):
-            # Revocations and tenants need a state directory. A new one makes a restart lose them, as without one.
+            # Revocations, logouts and tenants need a state directory. A new one makes a restart lose them, as without one.
             options["env"].setdefault("STATE_DIRECTORY", str(self.directory / f"{self.started:03}-state"))
         program = changeable() if "LD_PRELOAD" in options["env"] else binary(command[0])
         process = kind([*prefix, program, *command], self.directory, f"{self.started:03}-{name}", **options)

@@ -39,8 +39,9 @@ extension LoginPolicy {
 
         if head.traits.method == .delete {
             guard let identity = redirects.logins.identity(ofProgram: token) else { return Self.invalid }
-            redirects.logins.logOut(identity)
+            let isStored: Bool = redirects.logins.logOut(identity)
             log.named("audit").info("logged out") { $0.add("user", identity.account) }
+            guard isStored else { return LocalResponse(507, "the logout is not stored") }
             return makeJSONResponse([("user", .text(identity.account))])
         }
 

@@ -233,15 +233,19 @@ final class LoginPolicy: Policy {
     // MARK: Log out
 
     private func logOut(_ identity: SSOIdentity?, from client: NumericAddress?) -> LocalResponse {
+        let isStored: Bool = identity.map(redirects.logins.logOut) ?? true
         if let identity {
-            redirects.logins.logOut(identity)
             log.named("audit").info("logged out") {
                 $0.add("user", identity.account)
                 if let client { $0.add("peer", "\(client)") }
             }
         }
 
-        var response = LocalResponse(LoginPage.loggedOut(login: redirects.names.url(of: .begin)))
+        let url: String = redirects.names.url(of: .begin)
+        var response: LocalResponse =
+            isStored
+            ? LocalResponse(.loggedOut(login: url))
+            : LocalResponse(.logoutNotStored(login: url), status: 507, text: "the logout is not stored")
         response.lines += Self.makeDeleteCookieHeader(PikoCookies.login)
         response.lines += LoginSessions.makeSetCookieHeader(PikoCookies.logout, value: "1", maxAge: .days(365))
         return response

@@ -82,8 +82,9 @@ final class LoginSessions: Sendable {
         seal.decrypt(cookie, for: .login, boundTo: place).flatMap { SSOIdentity(text: $0) }?.start ?? .epoch
     }
 
-    /// Ends all current sessions of the user, on all nodes.
-    func logOut(_ identity: SSOIdentity) {
+    /// Ends all current sessions of the user, on all nodes. Returns false if they stay valid, or if a restart would
+    /// make them valid again.
+    func logOut(_ identity: SSOIdentity) -> Bool {
         // Date the logout no earlier than the login, which may come from a node whose clock is ahead.
         let now = max(Self.now, identity.start)
         do throws(TableWriteError) {
@@ -93,7 +94,15 @@ final class LoginSessions: Sendable {
                 $0.add("user", identity.account)
                 $0.add("error", String(describing: error))
             }
+            return false
         }
+
+        guard let fault = logouts.storageFault else { return true }
+        provider.log.error("logout not stored") {
+            $0.add("user", identity.account)
+            $0.add("error", fault)
+        }
+        return false
     }
 
     /// Marks a one-time code as used. Returns false if it has expired, or if this node has redeemed it before.

@@ -82,7 +82,7 @@ struct LoginCipherTests {
         let version = revocations.version
         #expect(isIn(ann) && isIn(ben))
         let other = NodeTable(log: log)
-        try self.logins(Revocations(other)).logOut(ann)
+        #expect(try self.logins(Revocations(other)).logOut(ann))
         #expect(isIn(ann))
         table.merge(other.entries(of: "logout"))
         #expect(!isIn(ann) && isIn(ben) && revocations.version != version)

@@ -206,7 +206,7 @@ struct LogoutCommand: KeyedCommand {
                 try CommandLineLogin.logOut(login, connect: configuration.connect)
             } catch {
                 let reason: String = (error as? HTTPClientError)?.reason ?? "\(error)"
-                failures.append("\(login.url) did not revoke it and accepts copies until it expires: \(reason)")
+                failures.append("\(login.url) may accept copies until it expires: \(reason)")
             }
         }
 

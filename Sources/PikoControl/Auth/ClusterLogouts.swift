@@ -9,6 +9,10 @@ struct ClusterLogouts: LogoutStore {
     let revocations: Revocations
     let table: NodeTable
     let gossip: LoopBound<GossipShell>
+    /// The node's hooks own this store.
+    weak var node: ServerNode?
+
+    var storageFault: String? { node.flatMap { TableStorage(of: $0, after: nil).forbiddenFault } }
 
     func hasLoggedOut(_ identity: SSOIdentity) -> Bool { revocations.hasLoggedOut(identity) }
 

@@ -95,6 +95,9 @@ package final class Revocations: RevocationLookup, LogoutStore {
     /// When a user last logged out; `.epoch` for never.
     package func lastLogout(of subject: String) -> WallTime { table[Self.logouts, subject]?.value ?? .epoch }
 
+    /// Only `ClusterLogouts` knows the nodes' disks.
+    package var storageFault: String? { nil }
+
     /// Ends all of a user's logins that began at or before `time`.
     /// - Parameter end: when the last of these logins expires anyway.
     package func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableWriteError) {

@@ -32,4 +32,6 @@ package protocol LogoutStore: Sendable {
     func lastLogout(of subject: String) -> WallTime
     /// Ends the user's logins that began at or before `time`. The record of the logout expires at `end`.
     func logOut(_ subject: String, at time: WallTime, until end: WallTime) throws(TableWriteError)
+    /// Why a restart of all nodes would undo a logout; nil if it would not, or with `insecure`.
+    var storageFault: String? { get }
 }

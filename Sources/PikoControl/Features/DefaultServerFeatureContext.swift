@@ -65,7 +65,9 @@ struct DefaultServerFeatureContext: ServerFeatureContext {
         peers.filter { !$0.features.contains(feature.rawValue) }.map(\.id)
     }
 
-    var logouts: any LogoutStore { ClusterLogouts(revocations: node.revocations, table: node.table, gossip: gossip) }
+    var logouts: any LogoutStore {
+        ClusterLogouts(revocations: node.revocations, table: node.table, gossip: gossip, node: node)
+    }
 
     func isRevoked(_ name: String) -> Bool { node.revocations.isRevoked([PrincipalName(name)]) }
 

@@ -164,6 +164,9 @@ extension Message {
             fix: "Open it in a browser, or run `piko login`."),
         .response(401, "invalid code", "The login code is wrong or has expired.", fix: "Log in again."),
         .response(
+            507, "the logout is not stored", "The user's sessions stay valid, or a restart makes them valid again.",
+            fix: "Set `state_dir`, or repair its disk. The server's log has the reason."),
+        .response(
             403, "not allowed", "The access rule does not allow this user.",
             fix: "Add the user or a group to the rule's `allow`, or to `serve` for an agent."),
         .response(

@@ -276,6 +276,9 @@ extension Message {
             unclear: "a logout has ended the login of one browser only",
             "A logout could not be stored, so the user's other sessions stay valid.",
             fix: "To end them, revoke the user."),
+        .error(
+            "logout not stored", "A logout is in effect, but a restart of all nodes would undo it.",
+            fix: "Set `state_dir`, or repair its disk."),
     ]
 
     /// Cluster

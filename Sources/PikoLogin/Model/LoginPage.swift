@@ -66,6 +66,14 @@ struct LoginPage: Equatable, Sendable {
         Self(title: "Logged out", message: "You have logged out.", button: "Log in", url: url, kind: .link)
     }
 
+    static func logoutNotStored(login url: String) -> Self {
+        let message: HTML = """
+            The server could not store your logout, so your other sessions may work until they expire. Report this to \
+            its operator.
+            """
+        return Self(title: "Logout incomplete", message: message, button: "Log in", url: url, kind: .link)
+    }
+
     static func loginPrompt(at host: String, login url: String) -> Self {
         Self(
             title: "Log in", message: "Log in to open the services at <b>\(host)</b>.", button: "Log in", url: url,
