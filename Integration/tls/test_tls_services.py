@@ -103,6 +103,19 @@ def test_tls_settings_for_a_plain_service_are_ignored_with_a_warning(
     ]
 
 
+def test_tls_settings_for_a_plain_service_on_another_machine_are_refused(piko, authority, ours, tmp_path):  # noqa: F811
+    def error(addr, *flags, **keys):
+        done = piko.run("agent", "start", "--config.path", listener(tmp_path, addr, **keys), "--config.check", *flags)
+        assert (done.child.returncode == 0) == ("piko:" not in done.log), done.log
+        return done.log if done.child.returncode else ""
+
+    roots = {"root_cas": authority.roots}
+    for addr, keys in (("192.0.2.1:8443", roots), ("http://192.0.2.1:8443", {"cert": ours.cert, "key": ours.key})):
+        assert "listeners[0].tls: requests would travel to http://192.0.2.1:8443 unencrypted" in error(addr, **keys)
+        assert not error(addr, "--insecure", **keys) and not error(addr)
+    assert not any(error(addr, **roots) for addr in ("https://192.0.2.1:8443", "localhost:8443", "unix:/run/web.sock"))
+
+
 def test_the_first_request_says_that_the_service_speaks_tls(piko, hidden):  # noqa: F811
     node = piko.server()
     process = piko.agent("http", node, "web", hidden.addr)

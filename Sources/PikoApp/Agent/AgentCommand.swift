@@ -146,7 +146,7 @@ struct AgentLine {
                 try NamedFiles.checkTokens(new, insteadOf: current)
                 try new.connect.checkReloadKeepsServer(of: current.connect)
                 // A new token applies at once, but a new URL only after a restart.
-                try ReloadPlan(from: current, to: new, keys: AgentConfiguration.keys).configuration.connect
+                try ReloadPlan(from: current, to: new, keys: AgentConfiguration.keys).configuration
                     .checkSafety(on: .current)
             }
         ) {
@@ -156,6 +156,7 @@ struct AgentLine {
             var configuration = loaded.configuration.configuration
             try configuration.check()
             try configuration.connect.resolveRoute()
+            try configuration.checkSafety(on: .current)
             return loaded.with(configuration)
         }
         let secrets = configuration.current.inspect.enabled ? XDGUserFolder.inspectors : nil

@@ -77,7 +77,7 @@ extension AgentInstall {
 
         try loaded.checkPortPairs()
         try agent.check()
-        try agent.connect.checkSafety(on: .current)
+        try agent.checkSafety(on: .current)
         try NamedFiles.check(agent, log: .quiet)
         try loaded.endIfOnlyChecked()
         try loaded.endIfMistaken()

@@ -41,7 +41,7 @@ struct AgentInstall: KeyedCommand {
             return try AgentLine.namePrefix(for: agent) + EndpointName.random()
         }
         try loaded.configuration.configuration.check()
-        try loaded.configuration.configuration.connect.checkSafety(on: .current)
+        try loaded.configuration.configuration.checkSafety(on: .current)
         try NamedFiles.check(loaded.configuration.configuration, log: .quiet)
         try loaded.endIfOnlyChecked()
         _ = try loaded.installable(alternative: "run 'piko agent install --config.path FILE'")

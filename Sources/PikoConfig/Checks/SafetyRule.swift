@@ -101,3 +101,22 @@ extension ServerConfiguration {
         }
     }
 }
+
+extension AgentConfiguration {
+    /// Also refuses a listener whose TLS settings suggest that its plain requests to another machine are encrypted.
+    public func checkSafety(on machine: LocalMachine) throws(ConfigurationError) {
+        try connect.checkSafety(on: machine)
+        guard !connect.insecure else { return }
+
+        for (index, listener) in listeners.enumerated() where listener.protocol == .http {
+            // The settings may be those of an https health check.
+            guard !listener.tls.rootCAs.isEmpty || !listener.tls.cert.isEmpty,
+                listener.forHealthChecks.service?.scheme != .https,
+                let url = listener.service, !url.hostPort.isSocket, machine.sendsInClear(to: url, via: nil)
+            else { continue }
+            throw .unsafe(
+                "listeners[\(index)].tls", risk: "requests would travel to \(url) unencrypted",
+                step: "Use an https:// address, or remove the TLS settings")
+        }
+    }
+}
