@@ -87,6 +87,10 @@ def test_postgresql(laptop: Laptop, authority: Authority, tmp_path: pathlib.Path
     assert "in orders" in plain and "in orders" in verified and 'host "db.corp.example.com"' in verified
     assert "PostgreSQL database dump complete" in (laptop.home / "orders.sql").read_text()
 
+    laptop.serve("db-other", database.addr)
+    other = laptop.user.run("forward", "db-other", "--", "psql", "-wU", "ann", "orders", "-c", "select 1")
+    assert "no password supplied" in other.communicate(timeout=PATIENCE)[0], "another endpoint with the same names"
+
 
 @pytest.mark.slow
 def test_mariadb(laptop: Laptop, tmp_path: pathlib.Path, request: pytest.FixtureRequest) -> None:
