@@ -162,8 +162,8 @@ persistence:
   enabled: false
   # Instead, also for an old release: a claim for one volume that all nodes can write (ReadWriteMany).
   existingClaim: ""
-  # Set 1Gi for a new release. Each listener takes 4 KiB, so about 25,000 fill 100Mi, and revocations are then not
-  # saved. Kubernetes allows no later change of size and storageClass, so an installed release must keep its values.
+  # Set 1Gi for a new release. Each listener takes 4 KiB, so about 25,000 fill 100Mi, and revocations then fail with
+  # 507. Kubernetes allows no later change of size and storageClass, so an installed release must keep its values.
   size: 100Mi
   # Default: that of the Kubernetes cluster.
   storageClass: ""

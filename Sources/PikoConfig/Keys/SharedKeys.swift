@@ -96,8 +96,8 @@ enum SharedKeys {
             .init(
                 "endpoint", \.endpoint, .text.neverEmpty("an http, https or file URL"),
                 """
-                URL of a JSON Web Key Set (JWKS): http, https or file. Cannot be combined with an HMAC secret or a \
-                public key.
+                URL of a JSON Web Key Set (JWKS): https, file, or http on this machine. Cannot be combined with an \
+                HMAC secret or a public key.
                 """),
             .init("cache_ttl", \.cacheTTL, .duration, "Refresh interval of the JWKS. 0 means 1h."),
             ConfigurationKey("timeout", \.timeout, .positiveDuration, "Timeout for fetching the JWKS.")

@@ -19,7 +19,10 @@ extension WorkloadConfiguration {
             .init("serve", \.serve, endpoints, "Endpoints that it can serve as an agent."),
             .init(
                 "jwks.endpoint", \.keySetURL, .text.neverEmpty("an http, https or file URL"),
-                "URL of the issuer's JSON Web Key Set (JWKS): http, https or file. Default: found by OIDC discovery."),
+                """
+                URL of the issuer's JSON Web Key Set (JWKS): https, file, or http on this machine. \
+                Default: found by OIDC discovery.
+                """),
         ]
     }
 

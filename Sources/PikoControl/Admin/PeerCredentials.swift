@@ -8,8 +8,8 @@ import PikoEngine
 import PikoRuntime
 import PikoTokens
 
-/// The operator's own token may be valid for a year and permit changes, and the link to a peer may have no TLS. So a
-/// node that has a secret signs a short-lived token that only reads. The peer verifies it like any other.
+/// The operator's own token may be valid for a year and permit changes. So a node that has a secret signs a
+/// short-lived token that only reads. The peer verifies it like any other.
 struct PeerCredentials {
     private static let lifetime: TimeAmount = .seconds(60)
     /// An event stream polls twice a second, and a peer remembers each token that it sees.
