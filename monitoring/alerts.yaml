@@ -21,7 +21,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Piko has a critical problem: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
+          summary: "piko has a critical problem: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
           description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       - alert: PikoProblemSoon
@@ -30,7 +30,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Piko has a warning: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
+          summary: "piko has a warning: {{ $labels.kind }}{{ with $labels.tenant }} (tenant {{ . }}){{ end }}"
           description: "For the affected endpoints, the cause and the remedy, run: piko server status problems"
 
       # The problem no_agents is only a warning, because a new cluster has none.

@@ -7,7 +7,7 @@ import PikoClient
 import PikoCore
 import PikoEngine
 
-/// Access to a Piko server: serve endpoints, and connect to those of others.
+/// Access to a piko server: serve endpoints, and connect to those of others.
 ///
 /// A program that listens on an endpoint needs no public address and no open port. The tunnel is an outgoing connection
 /// to the server.
@@ -28,7 +28,7 @@ public struct Piko: Sendable {
     /// A server whose two ports have one URL, because an ingress or a load balancer routes both.
     ///
     /// - Parameters:
-    ///   - url: an `http` or `https` URL, with a path if the ingress has one for Piko. An invalid URL is reported when
+    ///   - url: an `http` or `https` URL, with a path if the ingress has one for piko. An invalid URL is reported when
     ///     the program listens or connects.
     ///   - token: for servers that ask for one.
     ///   - options: certificates, timeouts and the number of tunnels.

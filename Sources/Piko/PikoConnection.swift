@@ -2,7 +2,7 @@
 // The public type for a connection: an asynchronous sequence of what arrives, and a method that writes. StreamBridge
 // does the work. Any thread.
 
-/// A connection through Piko, in either direction.
+/// A connection through piko, in either direction.
 ///
 /// Read it as a sequence, and write to it:
 ///
@@ -75,7 +75,7 @@ public final class PikoConnection: AsyncSequence, Sendable {
 
     /// Tells the peer that nothing more follows. The program can continue to read.
     ///
-    /// A server of Piko 0.9 ends both directions instead.
+    /// A server of Go Piko ends both directions instead.
     public func finish() { bridge.finish() }
 
     /// Closes the connection after everything that was written, and returns when it has closed.

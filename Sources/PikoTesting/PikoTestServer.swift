@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A Piko server for the tests of programs that use the SDK. It runs inside the test's process. Any thread.
+// A piko server for the tests of programs that use the SDK. It runs inside the test's process. Any thread.
 
 import Dispatch
 public import Piko

@@ -24,7 +24,7 @@ serviceAccount:
   annotations: {}
   # Default: the name of the release.
   name: ""
-  # Piko never uses the Kubernetes API.
+  # piko never uses the Kubernetes API.
   automount: false
 
 podAnnotations: {}
@@ -188,7 +188,7 @@ livenessProbe:
   timeoutSeconds: 5
   failureThreshold: 6
 
-# Piko reads the memory limit and adapts its buffers.
+# piko reads the memory limit and adapts its buffers.
 resources:
   requests:
     cpu: 100m

@@ -4,7 +4,7 @@ name: piko
 arch: ${ARCH}
 version: ${VERSION}
 section: net
-maintainer: The Piko in Swift authors
+maintainer: The piko in Swift authors
 license: >-
   MIT AND Apache-2.0 AND Apache-2.0 WITH Swift-exception AND BSD-2-Clause AND BSD-3-Clause AND
   GPL-3.0-or-later WITH GCC-exception-3.1 AND LGPL-2.1-or-later AND Unicode-3.0 AND Zlib

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: MIT
-// A gRPC service with a method of each kind, and a client that calls them through Piko:
+// A gRPC service with a method of each kind, and a client that calls them through piko:
 //
 //     swift run GRPC serve 50051
 //     piko agent http my-grpc 50051 --upstream-protocol h2c
