@@ -80,3 +80,16 @@ bool cuv_socket_is_unix(int fd) {
     getsockname(fd, (struct sockaddr *)&address, &(socklen_t){sizeof address});
     return address.ss_family == AF_UNIX;
 }
+
+static bool read_address(int fd, int (*get)(int, struct sockaddr *, socklen_t *), cuv_address *out) {
+    struct sockaddr_storage address;
+    if (get(fd, (struct sockaddr *)&address, &(socklen_t){sizeof address}) < 0) return false;
+    return cuv_address_from_socket(out, (struct sockaddr *)&address) == 0;
+}
+
+bool cuv_socket_has_local_peer(int fd) {
+    cuv_address local, peer;
+    if (!read_address(fd, getsockname, &local) || !read_address(fd, getpeername, &peer)) return false;
+    local.port = peer.port;
+    return cuv_address_is_same(&local, &peer);
+}

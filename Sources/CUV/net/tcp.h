@@ -136,5 +136,7 @@ socklen_t cuv_address_to_socket(const cuv_address *address, struct sockaddr_stor
 /// Converts a socket address to an address. Returns 0 or UV_EAFNOSUPPORT.
 int cuv_address_from_socket(cuv_address *out, const struct sockaddr *address);
 bool cuv_socket_is_unix(int fd);
+/// Returns whether both ends of a TCP connection have the same IP address.
+bool cuv_socket_has_local_peer(int fd);
 
 #endif

@@ -66,12 +66,8 @@ static bool has_room_for_buffers(int64_t size) {
 
 // A new connection has one sample, and a busy machine can delay even its own packets by milliseconds.
 static bool is_nearby(const cuv_tcp *tcp) {
-    if (cuv_tcp_fd_read_path_stats(cuv_tcp_fd(tcp)).shortest_us <= NEARBY_US) return true;
-
-    cuv_address local, peer;
-    if (cuv_tcp_local_address(&tcp->stream, &local) < 0 || cuv_tcp_peer_address(&tcp->stream, &peer) < 0) return false;
-    local.port = peer.port;
-    return cuv_address_is_same(&local, &peer);
+    int fd = cuv_tcp_fd(tcp);
+    return cuv_tcp_fd_read_path_stats(fd).shortest_us <= NEARBY_US || cuv_socket_has_local_peer(fd);
 }
 
 // Linux grows a receive buffer only when a round trip brings more bytes than every earlier one, and it also counts
