@@ -136,7 +136,8 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          awk -v version="${GITHUB_REF_NAME#v}" '/^## /{on = ($2 == version)} on' CHANGELOG.md >notes.md
+          source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME
+          scripts/package/notes "${GITHUB_REF_NAME#v}" "$RELEASE_URL" "$source" >notes.md
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md dist/*
 
   # A new image is private by default. This job can be repeated alone once it is public.

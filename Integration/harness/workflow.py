@@ -19,7 +19,8 @@ class Workflow:
     def __init__(self, shell: Callable[[str, dict], None], output: pathlib.Path, event: str, ref: str, has_key: bool) -> None:
         self.shell, self.output = shell, output
         self.env = {"GITHUB_EVENT_NAME": event, "GITHUB_REF_NAME": ref, "GITHUB_REPOSITORY": "Vendor/Piko",
-                    "GITHUB_ACTOR": "ann", "GITHUB_OUTPUT": output.name, "RELEASE_URL": "https://example.com/release"}
+                    "GITHUB_SERVER_URL": "https://example.com", "GITHUB_ACTOR": "ann",
+                    "GITHUB_OUTPUT": output.name, "RELEASE_URL": "https://example.com/release"}
         key = subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey"], text=True)
         self.context = {"github.token": "token", "secrets.SIGNING_KEY": key if has_key else "",
                         "secrets.SIGNING_KEY != ''": str(has_key).lower()}

@@ -189,7 +189,7 @@ def test_a_tag_publishes_the_image_and_the_files(runner):
         workflow.run(job)
 
     assert (github.release["tag_name"], github.release["draft"]) == (f"v{version}", False)
-    [heading] = re.findall(r"^## .*", github.release["body"], re.MULTILINE)
+    [_, heading] = re.findall(r"^## .*", github.release["body"], re.MULTILINE)
     assert version in heading
     assert github.assets == {file.name: file.read_bytes() for file in (runner.checkout / "dist").iterdir()}
     assert {"SHA256SUMS.sig", f"piko-{version}.tgz", f"piko_{version}_linux_{ARCH}.deb"} <= set(github.assets)

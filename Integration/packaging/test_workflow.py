@@ -4,6 +4,7 @@
 
 import os
 import pathlib
+import re
 import subprocess
 
 import pytest
@@ -19,7 +20,7 @@ RECORDER = '#!/bin/sh\ncat >/dev/null\necho "$@" >>"$0.words"\ncase $* in *--src
 
 
 def publish(checkout: pathlib.Path, event: str = "push", ref: str = f"v{VERSION}", has_key: bool = True) -> None:
-    for name in ("scripts", "charts", "CHANGELOG.md", "LICENSE"):
+    for name in ("scripts", "charts", "README.md", "CHANGELOG.md", "LICENSE"):
         (checkout / name).symlink_to(ROOT / name)
     files = {f"dist/{name}": "" for name in FILES} | {"bin/skopeo": RECORDER, "bin/gh": RECORDER, "output": ""}
     for name, text in files.items():
@@ -50,6 +51,18 @@ def test_the_published_charts_have_the_version_and_the_image_of_the_release(tmp_
         items = Helm(tmp_path).template(chart=tmp_path / "dist" / name, values=values)
         [pods] = [item["spec"]["template"] for (kind, _), item in items.items() if kind in ("StatefulSet", "Deployment")]
         assert [container["image"] for container in pods["spec"]["containers"]] == [pushed]
+
+
+def test_the_notes_describe_the_product_before_its_changes_and_have_no_relative_link(tmp_path: pathlib.Path) -> None:
+    version = re.search(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1]
+    publish(tmp_path, ref=f"v{version}")
+    notes = (tmp_path / "notes.md").read_text()
+    parts = ["piko is a self-hosted tunnel", "https://example.com/release/install.sh", "piko agent http", f"## {version}"]
+    assert sorted(parts, key=notes.index) == parts and "make " not in notes.partition(f"## {version}")[0]
+    for link in re.findall(r"\]\(([^)#]*)", notes):
+        assert link.startswith("https://"), link
+        path = link.removeprefix(f"https://example.com/Vendor/Piko/blob/v{version}/")
+        assert path == link or (ROOT / path).exists(), link
 
 
 @pytest.mark.parametrize("ref, has_key", [("main", False), (f"v{VERSION}", True)])
