@@ -192,11 +192,13 @@ package struct ClusterView: Sendable {
         let target = query.filter.target
         let areEqual = conditionMarks == 0 && draining.isEmpty && query.stickyAgents.isEmpty && target == nil
         for id in holders[query.endpoint] ?? [] {
-            guard let node = known[id], case let tunnels = weight(node, query.endpoint), tunnels > 0 else { continue }
+            guard let node = known.index(forKey: id) else { continue }
+            let tunnels: Int = weight(known.values[node], query.endpoint)
+            guard tunnels > 0 else { continue }
             if conditionMarks > 0, has(id, query.endpoint, .returning) { candidates.expectsPrimary = true }
             guard !unfit.contains(id) else { continue }
 
-            let peer = NodeChoice(id: id, proxyAddress: node.proxyAddress)
+            let peer = NodeChoice(id: id, proxyAddress: known.values[node].proxyAddress)
             let rank = areEqual ? UpstreamRank(.healthy) : rank(id, query.endpoint, query.stickyAgents, target: target)
             candidates.add(peer, rank: rank, tunnels: tunnels, isAvoided: avoided.contains(id))
         }

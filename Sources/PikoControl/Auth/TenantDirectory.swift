@@ -52,10 +52,10 @@ final class TenantDirectory: TokenVoucherSource {
     func tenantStatus(of id: String) -> TenantStatus {
         // Read this flag before the lookup, so that a tenant that arrives in between is not reported as unknown.
         let isComplete = isComplete
-        let current = state.withLock { $0 }
-        if current.configured.contains(id) { return .configured(current.configured) }
-        let standing = current.source?.tenantStatus(of: id) ?? .unknown
-        if case .unknown = standing, !isComplete, current.source != nil { return .unread }
+        let (configured, source) = state.withLock { ($0.configured.contains(id) ? $0.configured : nil, $0.source) }
+        if let configured { return .configured(configured) }
+        let standing = source?.tenantStatus(of: id) ?? .unknown
+        if case .unknown = standing, !isComplete, source != nil { return .unread }
         return standing
     }
 

@@ -7,15 +7,21 @@ public enum TenantID {
     public static let expected = "1 to 63 lower-case letters and digits"
 
     public static func isValid(_ text: String) -> Bool {
-        (1...63).contains(text.utf8.count)
-            && text.utf8.allSatisfy { (0x61...0x7A).contains($0) || (0x30...0x39).contains($0) }
+        (1...63).contains(text.utf8.count) && text.utf8.allSatisfy(isAllowed)
+    }
+
+    private static func isAllowed(_ byte: UInt8) -> Bool {
+        (0x61...0x7A).contains(byte) || (0x30...0x39).contains(byte)
     }
 
     /// The id that would own an endpoint or route: `acme` for `acme`, `ACME-db` and `acme/api`.
     public static func candidateOwner(ofEndpoint endpoint: String) -> String {
-        let stem = endpoint.utf8.prefix { $0 != UInt8(ascii: "-") && $0 != UInt8(ascii: "/") }
-        let name = String(decoding: stem, as: UTF8.self)
-        return isValid(name) ? name : name.lowercased()
+        var endpoint: String = endpoint
+        return endpoint.withUTF8 { bytes in
+            let stem = bytes.prefix { $0 != UInt8(ascii: "-") && $0 != UInt8(ascii: "/") }
+            let name: String = String(decoding: UnsafeBufferPointer(rebasing: stem), as: UTF8.self)
+            return stem.allSatisfy(isAllowed) ? name : name.lowercased()
+        }
     }
 }
 

@@ -229,10 +229,19 @@ public struct LogLine {
     // One copy of this function and of `quote` serves all fields, which saves lines of the instruction cache.
     @inline(never)
     private mutating func openField(_ key: StaticString, room: Int) -> Bool {
-        guard roomFor(key.utf8CodeUnitCount + 4 + room) else { return false }
-        comma()
-        quoteVerbatim(key.utf8Start, length: key.utf8CodeUnitCount)
-        put(UInt8(ascii: ":"))
+        let length: Int = key.utf8CodeUnitCount
+        guard roomFor(length &+ 4 &+ room) else { return false }
+
+        // Without a comma, the quote overwrites it.
+        memory.storeBytes(of: UInt8(ascii: ","), toByteOffset: count, as: UInt8.self)
+        let start: UnsafeMutableRawPointer = memory + count + (needsComma ? 1 : 0)
+        count = start - memory &+ length &+ 3
+        needsComma = true
+
+        start.storeBytes(of: UInt8(ascii: "\""), as: UInt8.self)
+        start.storeBytes(of: UInt8(ascii: "\""), toByteOffset: length &+ 1, as: UInt8.self)
+        start.storeBytes(of: UInt8(ascii: ":"), toByteOffset: length &+ 2, as: UInt8.self)
+        (start + 1).copyMemory(from: key.utf8Start, byteCount: length)
         return true
     }
 
