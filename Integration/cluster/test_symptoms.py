@@ -302,6 +302,18 @@ def test_only_refusals_of_known_callers_are_listed_and_those_of_the_main_one_are
         assert {one["subject"]: one["level"] for one in problems(node)} == {"backend": "now", "brief": "soon", "cron": "soon"}
 
 
+def test_a_busy_caller_is_known_among_more_users_than_a_node_remembers_in_a_second(piko):
+    server = Server(piko, "one", proxy=signed_with(OLD))
+    users = [[bearer(token({"sub": f"user-{number}"}, OLD))] for number in range(600)]
+    with server.tunnel(token({"sub": "web"}, OLD)), Client(server.node.proxy) as client:
+        for number, user in enumerate(users):
+            for headers in [user] + [BACKEND] * (number % 20 == 19):
+                assert client.request("web", headers=headers).response().status == 200
+
+    server.configure(proxy=signed_with(NEW))
+    entry(server.node, "caller_fails", "the caller backend", lambda: fetch(server.node.proxy, "web", headers=BACKEND))
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(120)
 def test_a_broken_ingress_is_one_critical_entry_and_the_agents_report_why_afterwards(piko, service):
