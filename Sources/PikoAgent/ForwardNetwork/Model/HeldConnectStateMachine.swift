@@ -40,7 +40,11 @@ struct HeldConnectStateMachine<Call> {
 
     private var state: State
 
-    init(now: Deadline) { state = .holding(callsByThread: [:], until: now + Self.maxHold) }
+    init(isHeld: Bool = true, now: Deadline) {
+        state =
+            isHeld
+            ? .holding(callsByThread: [:], until: now + Self.maxHold) : .released(until: now + Self.arrivalTimeout)
+    }
 
     var deadline: Deadline? {
         switch state {
