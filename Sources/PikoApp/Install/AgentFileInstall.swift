@@ -89,7 +89,7 @@ extension AgentInstall {
     /// keep running with its old permissions.
     private static func serviceToInstall(for endpoints: [String]) throws -> InstalledService {
         assert(!endpoints.isEmpty, "loadAndValidateConfigurationFile requires a listener")
-        let owners = InstalledService.agents.filter { endpoints.contains(where: $0.hasListener(for:)) }
+        let owners = InstalledService.agents.filter { !$0.endpoints.isDisjoint(with: endpoints) }
         guard owners.count <= 1 else {
             let names = owners.compactMap(\.name).joined(separator: ", ")
             throw CommandExit.failure("several installed agents have these listeners: \(names); uninstall all but one")

@@ -53,8 +53,8 @@ struct AgentInstall: KeyedCommand {
         let service = InstalledService(
             role: "agent", name: listener.endpointID.serviceName, writesFiles: isDevice, options: loaded.installation)
         // A second service would serve the endpoint without the restrictions of the first.
-        let owner = InstalledService.agents.first { $0.hasListener(for: listener.endpointID) }
-        if let owner, !service.hasListener(for: listener.endpointID) {
+        let owner = InstalledService.agents.first { $0.endpoints.contains(listener.endpointID) }
+        if let owner, !service.endpoints.contains(listener.endpointID) {
             throw CommandExit.failure("\(owner.file) has the listener \(listener.endpointID) already; change it there")
         }
         try service.completeTrust(of: &loaded, at: \.configuration.connect)

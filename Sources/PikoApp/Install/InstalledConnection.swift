@@ -28,7 +28,7 @@ extension InstalledService {
 
         // Flags keep the other listeners, and a file replaces them.
         let wanted: [String] = agent.listeners.map(\.endpointID)
-        let kept: [String] = connected.filter { wanted.contains($0) || origin == .flags && hasListener(for: $0) }
+        let kept: [String] = connected.filter(Set(wanted).union(origin == .flags ? self.endpoints : []).contains)
         let endpoints: [String] = Array((kept.isEmpty ? wanted : kept).prefix(Self.maxCheckedEndpoints))
 
         // A dial with a device's token would count as that device's own.

@@ -76,7 +76,8 @@ struct InstalledService {
     /// The listeners that the agent has now.
     var listeners: [YAMLNode] { stored?.listeners ?? [] }
 
-    func hasListener(for endpoint: String) -> Bool { listeners.contains { $0["endpoint_id"]?.text == endpoint } }
+    /// Each access reads the file.
+    var endpoints: Set<String> { Set(listeners.compactMap { $0["endpoint_id"]?.text }) }
 
     /// Writes the configuration and starts the service, now and at each boot. An agent or a forward that exists is
     /// changed.
