@@ -40,6 +40,14 @@ def test_an_empty_endpoint_makes_no_token(run, words):
     assert answer.error.startswith("--endpoint: expected the name of an endpoint")
 
 
+def test_it_makes_no_token_that_a_server_would_refuse_for_its_length(run):
+    def make(count):
+        return run("token", *(f"--endpoint=customer-{number:04}" for number in range(count)), env={"PIKO_HMAC_SECRET_KEY": SECRET})
+
+    assert len(jwt.decode(make(700).text.strip(), SECRET, ["HS256"])["piko"]["endpoints"]) == 700
+    assert "a token of 16384 bytes" in make(800).error
+
+
 def test_a_token_for_the_admin_port_names_no_endpoint(run, file):
     name = file(f"admin: {{auth: {{hmac_secret_key: '{SECRET}'}}}}\n")
     words = ["token", "--config.path", name, "--port", "admin"]

@@ -158,10 +158,18 @@ struct Token: KeyedCommand {
             // Alone it opens nothing. An empty list would permit all endpoints on servers of Piko 0.9.
             content.endpoints = [""]
         }
+
+        let token: String = TokenMaker.token(content, for: auth)
+        guard token.utf8.count <= PresentedToken.longest else {
+            throw CommandExit.failure(
+                "ENDPOINT: expected names that fit into a token of \(PresentedToken.longest) bytes, "
+                    + "got \(token.utf8.count) bytes: use a wildcard, or several tokens")
+        }
+
         // `ssh -t` and `kubectl exec -it` merge both outputs, so the line would end up in the user's token file.
         if OpenFile.standardError.isTerminal, !OpenFile.standardOutput.isTerminal {
             Console.writeError("The token expires at \(ISO8601.format(expiry.rounded(.down))).\n")
         }
-        throw CommandExit.text(TokenMaker.token(content, for: auth))
+        throw CommandExit.text(token)
     }
 }
