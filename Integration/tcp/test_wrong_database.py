@@ -136,12 +136,23 @@ def test_psql_with_a_service_runs_only_if_it_reaches_the_endpoint(piko, tmp_path
     ("valkey-cli --cluster check {host}:{port}", "advertises"), ("migrate", "unset PGSERVICE"),
     ("mariadb -h localhost --protocol=TCP", ""), ("mariadb -h {host} -S mysql.sock localhost", ""),
     ("redis-cli -h {host} -p {port} set a -c", ""), ("ssh -p {port} {host}", ""),
+    ("redis-benchmark -p {port} -c 2", ""), ("redis-benchmark -p {port} --cluster", "advertises"),
 ])
 def test_an_option_that_leads_elsewhere_is_refused(piko, service, tmp_path, line: str, error: str):
     node = piko.server()
     piko.agent("tcp", node, "db", service.addr)
     done = forward(node, "db", "--", *f"/nowhere/{line}".split(), HOME=str(tmp_path), PGSERVICE="other")
     assert done.returncode == (1 if error else 127) and error in done.stderr, done
+
+
+def test_only_a_connection_string_names_a_service(piko, service, tmp_path):
+    def status(*words: str) -> int:
+        return forward(node, "db", "--", "/nowhere/psql", *words, HOME=str(tmp_path)).returncode
+
+    node = piko.server()
+    piko.agent("tcp", node, "db", service.addr)
+    assert status("-c", "select 1 from jobs where service='web'") == status("-v", "service=web") == 127
+    assert status("user=ann service=web") == status("--dbname=postgres:///?service=web") == 1
 
 
 def test_the_mariadb_client_is_refused_if_its_option_file_has_another_address(piko, service, tmp_path):

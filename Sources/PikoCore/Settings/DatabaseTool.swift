@@ -7,6 +7,8 @@ enum DatabaseTool {
     case mysql, redis, mongo, postgres
     /// The interactive clients `mysql` and `mariadb`, which read MYSQL_HOST.
     case mysqlClient
+    /// Its `-c` is the number of clients.
+    case redisBenchmark
 
     init?(program path: String) {
         switch path.split(separator: "/").last.map(String.init) ?? "" {
@@ -17,8 +19,10 @@ enum DatabaseTool {
             self = .mysql
         case "mysql", "mariadb":
             self = .mysqlClient
-        case "redis-cli", "redis-benchmark", "valkey-cli", "valkey-benchmark", "keydb-cli":
+        case "redis-cli", "valkey-cli", "keydb-cli":
             self = .redis
+        case "redis-benchmark", "valkey-benchmark":
+            self = .redisBenchmark
         case "mongosh", "mongo", "mongodump", "mongoexport", "mongofiles", "mongoimport", "mongorestore", "mongostat",
             "mongotop":
             self = .mongo
@@ -35,7 +39,7 @@ enum DatabaseTool {
     var addressArguments: String {
         switch self {
         case .mysql, .mysqlClient: "-h {host} -P {port}"
-        case .redis, .postgres: "-h {host} -p {port}"
+        case .redis, .redisBenchmark, .postgres: "-h {host} -p {port}"
         case .mongo: "--host {host} --port {port}"
         }
     }
@@ -44,7 +48,7 @@ enum DatabaseTool {
     var defaultPort: UInt16? {
         switch self {
         case .mysql, .mysqlClient, .postgres: nil
-        case .redis: 6379
+        case .redis, .redisBenchmark: 6379
         case .mongo: 27017
         }
     }
@@ -54,7 +58,7 @@ enum DatabaseTool {
     func mayReadHostFromFile(arguments: [String], userOptions: String?) -> Bool {
         let options = Set(arguments.map { $0.prefix { $0 != "=" } })
         switch self {
-        case .redis, .postgres: return false
+        case .redis, .redisBenchmark, .postgres: return false
         case .mongo: return options.contains("--config")
         case .mysql, .mysqlClient:
             if !options.isDisjoint(with: ["--defaults-file", "--defaults-extra-file", "--login-path"]) { return true }
@@ -79,10 +83,10 @@ enum DatabaseTool {
             guard address.port == 0, namesSet, !all.contains("directconnection=true") else { return nil }
             return "would dial the addresses that the replica set advertises, not the endpoint: "
                 + "use mongodb://{host}:{port}/?directConnection=true, or 'piko forward network'"
-        case .redis:
+        case .redis, .redisBenchmark:
             // A word that follows neither an option nor the program begins the Redis command at the latest.
             let options = zip([""] + arguments, arguments).prefix { $0.hasPrefix("-") || $1.hasPrefix("-") }.map(\.1)
-            if let option = options.first(where: ["-c", "--cluster"].contains) {
+            if let option = options.first(where: { $0 == "--cluster" || $0 == "-c" && self == .redis }) {
                 return "\(option) would dial the addresses that the cluster advertises, not the endpoint: "
                     + "remove it, and forward to the node that has the key; or use 'piko forward network'"
             }
@@ -121,22 +125,32 @@ enum DatabaseTool {
         let hosts: [String] = arguments.values(of: "--host", "-h")
         switch self {
         case .mysql, .mysqlClient: return hosts + ports("-P")
-        case .redis: return hosts + ports("-p") + arguments.values(of: "--uri", "-u")
+        case .redis, .redisBenchmark: return hosts + ports("-p") + arguments.values(of: "--uri", "-u")
         case .mongo:
             return hosts + ports(nil) + arguments.values(of: "--uri")
                 + arguments.filter { $0.hasPrefix("mongodb://") || $0.hasPrefix("mongodb+srv://") }
                 + arguments.filter { $0.hasPrefix("{host}") || HostPort($0.prefix { $0 != "/" }) != nil }
         case .postgres:
-            // A connection string begins with a keyword or is a URI. SQL and the value of an option are neither.
-            let operands: [String] = zip([""] + arguments, arguments).compactMap { previous, word in
-                word.hasPrefix("-") || ["-v", "--set", "--variable", "-D"].contains(previous) ? nil : word
-            }
-            let names: [String] = operands + arguments.values(of: "--dbname", "-d")
-            let uris: [String] = names.filter { $0.hasPrefix("postgres://") || $0.hasPrefix("postgresql://") }
-            let settings: [Substring] = (uris + names.filter { $0.prefix { !$0.isWhitespace }.contains("=") })
-                .flatMap { $0.split { " ?&".contains($0) } }
-            return ports("-p") + uris + settings.filter { $0.hasPrefix("port=") }.map { ":\($0.dropFirst(5))" }
+            let strings: [String] = Self.connectionStrings(in: arguments)
+            let settings: [String] = Self.values(ofSetting: "port", in: strings)
+            return ports("-p") + strings.filter { $0.hasPrefix("postgres") } + settings.map { ":\($0)" }
         }
+    }
+
+    /// A connection string of libpq begins with a keyword or is a URI. SQL and the value of an option are neither.
+    static func connectionStrings(in arguments: [String]) -> [String] {
+        let operands: [String] = zip([""] + arguments, arguments).compactMap { previous, word in
+            word.hasPrefix("-") || ["-v", "--set", "--variable", "-D"].contains(previous) ? nil : word
+        }
+        return (operands + arguments.values(of: "--dbname", "-d")).filter { name in
+            name.hasPrefix("postgres://") || name.hasPrefix("postgresql://")
+                || name.prefix { !$0.isWhitespace }.contains("=")
+        }
+    }
+
+    static func values(ofSetting keyword: String, in connectionStrings: [String]) -> [String] {
+        let settings: [Substring] = connectionStrings.flatMap { $0.split { " ?&".contains($0) } }
+        return settings.filter { $0.hasPrefix("\(keyword)=") }.map { String($0.dropFirst(keyword.count + 1)) }
     }
 
     /// The last port in the authority of one of `addresses`.

@@ -51,7 +51,8 @@ public struct ForwardChildCommand: Equatable, Sendable {
         switch tool {
         case .postgres, .mysqlClient: return nil
         case .mysql: if !addresses.isEmpty { return nil }
-        case .redis, .mongo: if address.port == tool.defaultPort, isDefaultHost || !addresses.isEmpty { return nil }
+        case .redis, .redisBenchmark, .mongo:
+            if address.port == tool.defaultPort, isDefaultHost || !addresses.isEmpty { return nil }
         }
 
         // No file can know a port that the forward has yet to choose.
@@ -70,9 +71,9 @@ public struct ForwardChildCommand: Equatable, Sendable {
         arguments: [String], at address: HostPort, variable: (String) -> String?, file: (_ path: String) -> String?
     ) throws(ConfigurationError) {
         let isTool: Bool = name.split(separator: "/").last.map { $0 == "psql" || $0.hasPrefix("pg") } ?? false
-        let named: Substring? = (isTool ? arguments : []).flatMap { $0.split { " ?&".contains($0) } }
-            .last { $0.hasPrefix("service=") }?.dropFirst("service=".count)
-        guard let service = named.map(String.init) ?? variable("PGSERVICE"), !service.isEmpty else { return }
+        let strings: [String] = isTool ? DatabaseTool.connectionStrings(in: arguments) : []
+        let named: String? = DatabaseTool.values(ofSetting: "service", in: strings).last
+        guard let service = named ?? variable("PGSERVICE"), !service.isEmpty else { return }
 
         // A service that the user's file lacks is in the system's, whose path only libpq knows.
         let path: String? = variable("PGSERVICEFILE") ?? variable("HOME").map { "\($0)/.pg_service.conf" }
