@@ -96,23 +96,47 @@ def test_a_service_that_half_closes_first_gets_the_whole_input(command: list[str
     eventually(lambda: received == [body])
 
 
-def test_a_service_that_has_half_closed_gets_the_input_after_a_pause(command: list[str], service: Service) -> None:
+@pytest.mark.parametrize("greeting", [b"", b"hello"])
+def test_a_service_that_has_half_closed_gets_the_input_after_a_pause(command: list[str], service: Service, greeting: bytes) -> None:
     def read_after_the_end(conn: Connection, _: object) -> None:
-        conn.reply(200, BODY)
+        conn.send(greeting)
         conn.sock.shutdown(socket.SHUT_WR)
         received.put(conn.read_to_end())
 
+    # After a greeting, more than the path can hold, so that some of it is read after the end of the output.
+    first = bytes(20_000_000 if greeting else 0)
     received: queue.Queue[bytes] = queue.Queue()
     service.fresh(read_after_the_end)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as forward:
         try:
-            forward.stdin.write(REQUEST + b"first ")
-            assert forward.stdout.read().endswith(BODY), "the output ends while the input is open"
+            forward.stdin.write(REQUEST + first)
+            assert forward.stdout.read() == greeting, "the output ends while the input is open"
             time.sleep(1.5)
-            forward.communicate(b"second", timeout=PATIENCE)
-            assert (received.get(timeout=PATIENCE), forward.returncode) == (b"first second", 0)
+            forward.communicate(b"more", timeout=PATIENCE)
+            assert (received.get(timeout=PATIENCE), forward.returncode) == (first + b"more", 0)
         finally:
             forward.kill()
+
+
+def test_an_input_that_stays_idle_after_a_response_ends_with_a_reset(command: list[str], service: Service) -> None:
+    """As when ssh's ProxyCommand is a script: it holds the output open, and that is a socket under systemd."""
+    def respond(conn: Connection, _: object) -> None:
+        conn.reply(200, b"response")
+        conn.sock.shutdown(socket.SHUT_WR)
+        try:
+            ends.put(conn.sock.recv(1))
+        except OSError as error:
+            ends.put(type(error))
+
+    ends: queue.Queue[object] = queue.Queue()
+    service.fresh(respond)
+    ours, theirs = socket.socketpair()
+    script = ["sh", "-c", '"$@"; echo " status $?"', "sh", *command]
+    with ours, theirs, subprocess.Popen(script, stdin=subprocess.PIPE, stdout=theirs, stderr=subprocess.PIPE, bufsize=0) as shell:
+        shell.stdin.write(REQUEST)
+        assert (shell.wait(PATIENCE), shell.stderr.read()) == (0, b"")
+        assert ours.recv(1000).endswith(b"response status 0\n")
+    assert ends.get(timeout=PATIENCE) in (ConnectionResetError, BrokenPipeError)
 
 
 def test_in_a_terminal_it_exits_when_the_service_has_ended(command: list[str], service: Service) -> None:

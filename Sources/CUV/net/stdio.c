@@ -5,12 +5,14 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include <uv.h>
 
 #include "core/gather.h"
 #include "core/loop_uv.h"
 #include "core/stream_core.h"
+#include "cuv_timer.h"
 #include "cuv_unix.h"
 #include "system/system.h"
 
@@ -18,6 +20,7 @@ enum {
     SPANS = 32,             // maximum number of spans per system call
     BULK_BYTES = 1 << 20,   // a direction that has carried this much gets a larger pipe
     PIPE_BYTES = 1 << 20,   // the most that Linux allows an ordinary user; with 256 KiB, a download costs twice the CPU
+    PAUSE_MS = 1000,        // how long the input is awaited after a response
 };
 
 typedef struct stdio_stream {
@@ -28,6 +31,7 @@ typedef struct stdio_stream {
     size_t writing;         // bytes at the start of the queue that libuv is writing
     cuv_hook read_file;
     cuv_hook stop;
+    cuv_timer *pause;       // exists from the end of a response until further input, and runs while that is awaited
     int references;         // the stream and the two handles
     int flags[2];           // original flags of input and output; libuv changes them, and other programs share them
     bool has_grown[2];
@@ -62,6 +66,11 @@ static void release(stdio_stream *s) {
 static void release_stream(cuv_stream *stream) { release((stdio_stream *)stream); }
 static void on_handle_closed(uv_handle_t *handle) { release(handle->data); }
 
+static void end_pause(stdio_stream *s) {
+    cuv_timer_free(s->pause);
+    s->pause = NULL;
+}
+
 static void close_descriptors(stdio_stream *s, int status) {
     if (!has_descriptors(s)) return;
     s->status = status;
@@ -69,6 +78,7 @@ static void close_descriptors(stdio_stream *s, int status) {
     cuv_hook_cancel(&s->read_file);
     uv_close((uv_handle_t *)&s->in, on_handle_closed);
     if (has_output(s)) uv_close((uv_handle_t *)&s->out, on_handle_closed);
+    end_pause(s);
 }
 
 // The stream's user sees what a TCP client would cause. `on_end` gets the real error.
@@ -81,15 +91,24 @@ static void fail(stdio_stream *s, int error) {
 
 static void on_loop_stop(cuv_hook *hook) { fail(CUV_CONTAINER(hook, stdio_stream, stop), CUV_E_ABORTED); }
 
+// A service that still reads must not take its input for complete.
+static void give_up_input(void *ctx) { fail(ctx, 0); }
+
 static void end_input(stdio_stream *s) {
     close_descriptors(s, 0);
     if (is_open(s)) cuv_loop_soon(s->base.loop, &s->read_file);
 }
 
-// Shows the parent the end of the output. A socket may be the input too.
+static bool is_one_file(void) {
+    struct stat in, out;
+    if (fstat(STDIN_FILENO, &in) < 0 || fstat(STDOUT_FILENO, &out) < 0) return false;
+    return in.st_dev == out.st_dev && in.st_ino == out.st_ino;
+}
+
+// Shows the parent the end of the output. A socket may be the input too. Any other may be shared with a script.
 static void close_output(stdio_stream *s) {
     uv_close((uv_handle_t *)&s->out, on_handle_closed);
-    if (shutdown(STDOUT_FILENO, SHUT_WR) == 0) return;
+    if (is_one_file() && shutdown(STDOUT_FILENO, SHUT_WR) == 0) return;
 
     int null = open("/dev/null", O_WRONLY | O_CLOEXEC);
     if (null < 0) return;
@@ -98,11 +117,19 @@ static void close_output(stdio_stream *s) {
     close(null);
 }
 
-// A service that has half-closed still reads. One that has closed looks the same, so a terminal does not wait.
+// A service that has half-closed still reads. One that has closed looks the same, and the input may never end. So
+// the input is awaited without a limit only if the service has sent nothing, or once the input has continued.
 static void end_if_written(stdio_stream *s) {
     if (s->queue.count > 0 || !(s->base.flags & (CUV_S_SHUT | CUV_S_CLOSING)) || !has_descriptors(s)) return;
     if (!is_open(s) || (s->base.flags & CUV_S_ENDED) || isatty(STDIN_FILENO)) return end_input(s);
-    if (has_output(s)) close_output(s);
+
+    if (!has_output(s)) return;
+    close_output(s);
+    if (s->base.bytes_written == 0) return;
+
+    s->pause = cuv_timer_new(s->base.loop, give_up_input, s);
+    if (!s->pause) return fail(s, CUV_E_NO_MEMORY);
+    if (s->base.flags & CUV_S_FLOWING) cuv_timer_arm(s->pause, PAUSE_MS);
 }
 
 // Reading.
@@ -117,6 +144,7 @@ static void stop_reading(cuv_stream *stream) {
     stdio_stream *s = (stdio_stream *)stream;
     if (!has_descriptors(s)) return;
     cuv_hook_cancel(&s->read_file);
+    if (s->pause) cuv_timer_disarm(s->pause);
     uv_read_stop((uv_stream_t *)&s->in);
 }
 
@@ -130,6 +158,7 @@ static void on_read(uv_stream_t *handle, ssize_t count, const uv_buf_t *buf) {
     if (count == UV_EOF) return cuv_stream_deliver_end(&s->base);
     if (count < 0) return fail(s, (int)count);
 
+    end_pause(s);
     cuv_buf *read = loop->scratch;
     read->end = (uint32_t)count;
     int error = cuv_gather_deliver(&s->base, read);
@@ -153,6 +182,7 @@ static void on_read_file(cuv_hook *hook) {
 static void start_reading(cuv_stream *stream) {
     stdio_stream *s = (stdio_stream *)stream;
     if (!has_descriptors(s) || stream->flags & CUV_S_ENDED) return;
+    if (s->pause) cuv_timer_arm(s->pause, PAUSE_MS);
     if (s->reads_file) return cuv_loop_soon(stream->loop, &s->read_file);
     int error = uv_read_start((uv_stream_t *)&s->in, on_alloc, on_read);
     if (error < 0 && error != UV_EALREADY) fail(s, error);
