@@ -36,6 +36,7 @@ from .subjects import (
 HOST = f"{ENDPOINT}.localhost"
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
 ROUND_TRIP_MS = 100
+DNS_QUERY = bytes.fromhex("000101000001000000000000") + b"\x02db\x04corp\0\0\1\0\1"
 # More than one loop serves.
 NEW_TOKENS_PER_SECOND = 60_000
 # Each line of the file is a token. wrk sends them in turn.
@@ -247,7 +248,7 @@ def dns(plan: Any) -> list[Figure]:
         def query() -> float:
             client, began = udp(), time.monotonic()
             client.settimeout(5)
-            client.sendto(b"a query", ("127.0.0.1", port))
+            client.sendto(DNS_QUERY, ("127.0.0.1", port))
             client.recv(512)
             return (time.monotonic() - began) * 1e3
 

@@ -1,14 +1,17 @@
 # SPDX-License-Identifier: MIT
-# The UDP clients of a forward share one connection to the server, as its TCP sessions do.
+# The DNS clients of a forward share one connection to the server, as its TCP sessions do.
 
 import itertools
 import pathlib
+import subprocess
+import time
+from collections.abc import Callable
 from contextlib import ExitStack
 
 import pytest
 from harness import older
 from harness.builds import previous_release
-from harness.piko import Node, Piko
+from harness.piko import ROOT, Node, Piko, has_listener
 from harness.ports import free_port
 from harness.process import PikoProcess
 from harness.usage import eventually
@@ -19,17 +22,21 @@ from support.udp import answer, echo, start_forward, udp
 CLIENTS = 20
 
 
+def query(number: int) -> bytes:
+    return number.to_bytes(2) + bytes.fromhex("01000001000000000000") + b"\x02db\x04corp\0\0\1\0\1"
+
+
 def connections_to(node: Node) -> int:
     rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()]
     return sum(row[2].endswith(f":{address(node.proxy)[1]:04X}") and row[3] == "01" for row in rows)
 
 
-def ask_at_once(stack: ExitStack, port: int) -> None:
+def ask_at_once(stack: ExitStack, port: int, packet: Callable[[int], bytes] = query) -> None:
     """Each client sends one query, which must reach the service and come back to that client alone."""
     clients = [stack.enter_context(udp()) for _ in range(CLIENTS)]
     for number, client in enumerate(clients):
-        client.sendto(b"query %d" % number, ("127.0.0.1", port))
-    assert [client.recv(100) for client in clients] == [b"query %d" % number for number in range(CLIENTS)]
+        client.sendto(packet(number), ("127.0.0.1", port))
+    assert [client.recv(100) for client in clients] == [packet(number) for number in range(CLIENTS)]
 
 
 @pytest.mark.parametrize(("flags", "connections"), [((), 1), (("--connect.resume", "0"), 2 * CLIENTS)])
@@ -44,17 +51,26 @@ def test_queries_from_new_ports_share_a_connection(piko: Piko, flags: tuple[str,
         eventually(lambda: connections_to(node) == connections)
 
 
+def test_each_other_client_has_a_connection_of_its_own(piko: Piko) -> None:
+    node, port = piko.server(), free_port()
+    with echo() as (service, _), ExitStack() as stack:
+        piko.agent("udp", node, "game", service)
+        start_forward(piko, port, node.proxy_url)
+        ask_at_once(stack, port, lambda number: b"the first move of player %d" % number)
+        eventually(lambda: connections_to(node) == CLIENTS)
+
+
 def test_a_client_continues_at_another_node_when_its_shared_connection_breaks(piko: Piko) -> None:
     home, entry = piko.servers(2)
     port = free_port()
     with echo() as (service, _), udp() as client:
         piko.agent("udp", home, "game", service)
         start_forward(piko, port, entry.proxy_url)
-        answer(client, port, b"before")
+        answer(client, port, query(1))
         entry.kill()
         entry.checked = True
         piko.server("--cluster.join", home.gossip, "--proxy.bind-addr", entry.proxy)
-        answer(client, port, b"after")
+        answer(client, port, query(2))
 
 
 @pytest.mark.plain("the link is a bare relay")
@@ -63,10 +79,29 @@ def test_a_lone_query_is_answered_after_the_shared_connection_has_died_silently(
     with echo() as (service, _), Link(node.proxy) as link, udp() as first, udp() as second:
         piko.agent("udp", node, "game", service)
         start_forward(piko, port, f"http://{link.addr}")
-        answer(first, port, b"before")
+        answer(first, port, query(1))
         link.forget()
-        second.sendto(b"once", ("127.0.0.1", port))
-        assert second.recv(100) == b"once"
+        second.sendto(query(2), ("127.0.0.1", port))
+        assert second.recv(100) == query(2)
+
+
+@pytest.mark.slow
+@pytest.mark.plain("the link is a bare relay")
+def test_queries_are_answered_if_a_round_trip_takes_almost_a_second(piko: Piko, tmp_path: pathlib.Path) -> None:
+    node, far, port = piko.server(), free_port(), free_port()
+    subprocess.run(["cc", "-O2", "-pthread", "-o", tmp_path / "relay", ROOT / "Benchmarks/delay_relay.c"], check=True)
+    with echo() as (service, _), ExitStack() as stack:
+        relay = stack.enter_context(subprocess.Popen([tmp_path / "relay", str(far), str(address(node.proxy)[1]), "400"]))
+        stack.callback(relay.kill)
+        eventually(lambda: has_listener(far))
+        piko.agent("udp", node, "game", service)
+        start_forward(piko, port, f"http://127.0.0.1:{far}")
+        answer(stack.enter_context(udp()), port, query(0))
+        for number in range(1, 5):
+            time.sleep(0.5)
+            client = stack.enter_context(udp())
+            client.sendto(query(number), ("127.0.0.1", port))
+            assert client.recv(100) == query(number)
 
 
 @pytest.mark.long

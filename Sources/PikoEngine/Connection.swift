@@ -157,7 +157,12 @@ public final class Connection {
     }
 
     /// The number of bytes that were read but not consumed.
-    public var keptCount: Int { stream.map { cuv_stream_kept($0).count } ?? 0 }
+    public var keptCount: Int { keptBytes.count }
+    /// Valid until the next event of the connection.
+    public var keptBytes: UnsafeRawBufferPointer {
+        let kept: cuv_span? = stream.map { cuv_stream_kept($0) }
+        return UnsafeRawBufferPointer(start: kept?.bytes, count: kept?.count ?? 0)
+    }
 
     // MARK: Writing
 

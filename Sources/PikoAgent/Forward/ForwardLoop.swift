@@ -70,7 +70,21 @@ final class ForwardLoop: EndingLoop {
         let onLimit = configuration.amplificationReporter(
             at: address, endpoint: port.endpoint, to: log, names: shared.names)
         try port.listen(at: address, isShared: isShared, on: loop, onLimit: onLimit) { [unowned self] in
-            accept($0, at: port)
+            if port.service == .udp { acceptUDP($0, at: port) } else { accept($0, at: port) }
+        }
+    }
+
+    /// Only DNS clients share a connection. Others send for long, and where datagrams are blocked, each lost packet of
+    /// a shared connection would delay them all.
+    private func acceptUDP(_ client: Connection, at port: LocalPort) {
+        let forwarded: ForwardedConnection = ForwardedConnection(client)
+        // The client's first packet arrives after this call, behind a length of two bytes.
+        loop.atEndOfIteration { [self] in
+            guard !client.isClosing else { return }
+            let isDNS: Bool = DNSQuery(UnsafeRawBufferPointer(rebasing: client.keptBytes.dropFirst(2))) != nil
+            if isDNS, configuration.sharesConnections { forwarded.sharedConnections = sharedUDPConnections }
+            shared.didAcceptClient()
+            start(forwarded, at: port, endpoint: nil, target: nil, standard: nil)
         }
     }
 
@@ -306,7 +320,6 @@ final class ForwardLoop: EndingLoop {
             forwarded.sendsEarlyBytes = requested == nil
         }
         if service == .udp {
-            if configuration.sharesConnections { forwarded.sharedConnections = sharedUDPConnections }
             forwarded.restAfterFailure = .seconds(1)
             packetClients.add(forwarded) { forwarded.abort() }
         }

@@ -67,8 +67,11 @@ final class EndpointConnection {
 
     /// Makes the WebSocket a shared connection. The node must have accepted the offer of streams.
     /// - Returns: false if the WebSocket or the pool has closed.
-    func adopt(_ socket: Connection, node: AnsweringNode, tls: TLSContext?, for session: EndpointSessionID?) -> Bool {
-        guard pool?.isClosed != true, let shared = try? SharedEndpointConnection(on: socket, tls: tls, owner: self)
+    func adopt(
+        _ socket: Connection, node: AnsweringNode, tls: TLSContext?, dialedAt: Deadline, for session: EndpointSessionID?
+    ) -> Bool {
+        guard pool?.isClosed != true,
+            let shared = try? SharedEndpointConnection(on: socket, tls: tls, dialTime: loop.now - dialedAt, owner: self)
         else {
             socket.abort()
             return false

@@ -51,12 +51,12 @@ public final class EndpointConnectionPool {
         let connection: EndpointConnection = connection(to: endpoint, on: loop)
         let tls = request.tls
         weak var sent: WebSocketDial?
-        let dial = WebSocketDial.dial(request, on: loop) { result in
+        let dial = WebSocketDial.dial(request, on: loop) { [start = loop.now] result in
             switch result {
             case .failure(let failure): return completion(failure)
             case .success(let socket):
                 if let node = sent?.node, node.acceptsStreams {
-                    _ = connection.adopt(socket, node: node, tls: tls, for: nil)
+                    _ = connection.adopt(socket, node: node, tls: tls, dialedAt: start, for: nil)
                 } else {
                     socket.abort()
                 }

@@ -218,13 +218,13 @@ public final class EndpointSession: ConnectionHandler {
         switch route {
         case .socket(let offersStreams):
             request.handshake.offersStreams = offersStreams
-            dial = WebSocketDial.dial(request, on: connection.loop) { [self, tls = request.tls] result in
+            dial = WebSocketDial.dial(request, on: connection.loop) { [self, tls = request.tls, now] result in
                 guard offersStreams, let node = attempt?.dial.node, node.acceptsStreams,
                     case .success(let socket) = result
                 else { return attemptDidEnd(result) }
 
                 attempt = nil
-                if connection.adopt(socket, node: node, tls: tls, for: id) { return }
+                if connection.adopt(socket, node: node, tls: tls, dialedAt: now, for: id) { return }
                 attemptDidFail(.unread, cause: .transport(.closed))
             }
         case .stream(_, let agent):

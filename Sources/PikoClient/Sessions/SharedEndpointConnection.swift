@@ -34,7 +34,8 @@ final class SharedEndpointConnection: TunnelSessionHandler {
 
     private var now: Deadline { owner.loop.now }
 
-    init(on socket: Connection, tls: TLSContext?, owner: EndpointConnection) throws(EngineError) {
+    /// - Parameter dialTime: how long the connection took to open, which is more than a round trip.
+    init(on socket: Connection, tls: TLSContext?, dialTime: TimeAmount, owner: EndpointConnection) throws(EngineError) {
         self.owner = owner
         self.tls = tls
         peerAddress = socket.peerAddress
@@ -43,7 +44,7 @@ final class SharedEndpointConnection: TunnelSessionHandler {
 
         var settings: TunnelSettings = TunnelSettings(isClient: true)
         settings.lostTimeout = owner.pool?.carriesUDP == true ? Self.udpLostTimeout : Self.lostTimeout
-        if owner.pool?.carriesUDP == true { settings.pingTimeout = Self.udpPingTimeout }
+        if owner.pool?.carriesUDP == true { settings.pingTimeout = max(Self.udpPingTimeout, dialTime) }
         settings.peerServesLate = true
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
 
