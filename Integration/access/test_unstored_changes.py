@@ -62,7 +62,7 @@ def test_insecure_permits_changes_that_no_node_stores(piko):
     server = Server(piko, "one", has_state=False, insecure=True)
 
     server.command("revoke", "ann")
-    Backend(server.node).add("acme")
+    assert "a restart of all nodes forgets this: set state_dir" in run(server, "tenant", "add", "acme").log
     assert (revoked(server), list(Backend(server.node).states())) == (["ann"], ["acme"])
     Backend(server.node).remove("acme")
 

@@ -139,8 +139,9 @@ def test_keeping_needs_the_scope_all_from_the_new_line_and_respects_the_date(pik
         assert refusal(server, held) == expected
 
 
-def test_keeping_needs_persistent_state(piko):
-    server = PrivateServer(piko, "one", NEW, OLD)
+@pytest.mark.parametrize("insecure", [False, True])
+def test_keeping_needs_persistent_state(piko, insecure):
+    server = PrivateServer(piko, "one", NEW, OLD, insecure=insecure)
     del server.settings["state_dir"]
     server.restart()
     status, answer = backend(server, NEW, "all").ask("PUT", "/kept-tokens")

@@ -89,7 +89,7 @@ struct KeepTokensHandler {
 
     /// Why the cluster cannot keep tokens now.
     private func conflict(secrets: [String]) -> String? {
-        if let reason = host.tableStorage(after: nil).forbiddenFault {
+        if let reason = host.tableStorage(after: nil).fault {
             return "a restart would end the kept tokens: \(reason)"
         }
         if let reason = host.tableSharingProblem { return reason }
@@ -118,7 +118,7 @@ struct KeepTokensHandler {
             case .failed: fail("the shared table is full")
             case .notShared: fail("the other nodes would not know")
             case .written(let outcome):
-                if let failure = host.tableStorage(after: outcome).forbiddenFault { return fail(failure) }
+                if let failure = host.tableStorage(after: outcome).fault { return fail(failure) }
                 let silent = silent.union(outcome.reach.silent + outcome.reach.timedOut)
                 write(entries.dropFirst(Self.batchSize), silent: silent, otherwise: answer, then: then)
             }

@@ -246,7 +246,8 @@ final class TenantRoutes {
     }
 
     private func warnings(about outcome: TableBroadcast.DeliveryReport) -> [String] {
-        var warnings: [String] = []
+        let fault: String? = host.tableStorage(after: outcome).fault
+        var warnings: [String] = fault.map { ["a restart of all nodes forgets this: \($0)"] } ?? []
         for node in outcome.reach.silent {
             warnings.append("no answer from \(node), which gets the change when it is reachable again")
         }
