@@ -3,6 +3,7 @@
 # test_forward_network_clusters.py. In each test, a store of the vendor listens on the customers' port, and must stay unused.
 
 import contextlib
+import errno
 import json
 import os
 import pathlib
@@ -106,43 +107,35 @@ def test_a_silent_member_holds_the_connect_for_a_second_and_a_later_failure_refu
     assert takeover == "EADDRINUSE", "another listener could get the socket's SYN"
 
 
-@timed(0.5)
-def test_the_further_connects_of_a_pool_do_not_wait_for_their_dials_but_a_lone_one_does(networks, limit):
+def test_a_connect_is_refused_although_its_target_has_just_accepted_another(networks):
     member = silent_member(networks)
     pass_packets(member)
     member.settimeout(30)
     job = networks.start_job(*networks.program("""
-        def connect(count):
-            pool, start = [socket.socket() for _ in range(count)], time.monotonic()
-            for sock in pool:
-                sock.setblocking(False)
-                sock.connect_ex(("10.2.0.11", 7001))
-                sock.setblocking(True)
-            print(time.monotonic() - start)
-            return pool
-
         with socket.create_connection(("10.2.0.11", 7001)) as first:
             first.recv(1)
-            pool = connect(3)
-        for sock in pool + connect(1):
-            sock.sendall(b"hello")
+            print(socket.socket().connect_ex(("10.2.0.11", 7001)))
         """))
     with member.accept()[0] as first:
-        drop_packets(member)
+        member.close()
         first.sendall(b"x")
-        eventually(lambda: len(job.out.split()) == 2)
-    pass_packets(member)
-    for _ in range(4):
-        with member.accept()[0] as connection:
-            assert connection.recv(5, socket.MSG_WAITALL) == b"hello"
-    pool, lone = map(float, job.out.split())
-    assert job.wait(30) == 0 and pool < limit and lone > 0.5
+        assert (job.wait(30), int(job.out)) == (0, errno.ECONNREFUSED)
 
 
 def test_a_command_visits_more_targets_than_the_forward_has_descriptors(networks):
-    code = 'print(*{ask(f"shard-{number}.corp") for number in range(300)})'
+    """The forward remembers each stand-in port, so a target's port must reopen with the same number."""
+    code = """
+        def port_of(name):
+            with socket.create_connection((name, 7000)) as sock:
+                return sock.getpeername()
+
+        names = [f"shard-{number}.corp" for number in range(300)]
+        first = port_of(names[0])
+        print(*{ask(name) for name in names})
+        print(first == port_of(names[0]))
+        """
     networks.customer_files[0].write_text("".join(f"10.2.0.11 shard-{number}.corp\n" for number in range(300)))
-    assert networks.python(code, prefix=["prlimit", "--nofile=400"]) == (["acme"], [])
+    assert networks.python(code, prefix=["prlimit", "--nofile=400"]) == (["acme", "True"], [])
 
 
 def test_a_sender_cannot_connect_to_a_silent_member_and_its_fallback_succeeds(networks):

@@ -32,30 +32,20 @@ final class StandInPorts {
     private final class Pending {
         var key: Key
         let firstCall: Call
-        /// Otherwise its session opens when its connection arrives.
-        let isHeld: Bool
         let session: ForwardedConnection
         var machine: Machine
         var timer: Timer?
         /// Its client has probably given up while it was stalled, so an orphan would be a stranger's.
         var wasClosedEarly: Bool = false
 
-        init(key: Key, firstCall: Call, isHeld: Bool, on loop: EventLoop) {
+        init(key: Key, firstCall: Call, on loop: EventLoop) {
             self.key = key
             self.firstCall = firstCall
-            self.isHeld = isHeld
             session = ForwardedConnection(awaitingClientOn: loop)
-            machine = Machine(isHeld: isHeld, now: loop.now)
+            machine = Machine(now: loop.now)
         }
     }
 
-    private struct Caller: Hashable {
-        let thread: Int32
-        let key: Key
-    }
-
-    /// How long a dial that has succeeded vouches for its target.
-    private static let burstTime: TimeAmount = .seconds(1)
     /// Each port takes descriptors, and a command may visit thousands of targets.
     private static let maxIdlePorts: Int = 128
     /// How long closed connections wait for others that could be mistaken for them.
@@ -65,11 +55,11 @@ final class StandInPorts {
     private let interceptor: SocketInterceptor
     private let loop: EventLoop
     private var ports: [Key: Port] = [:]
+    /// A port reopens at its former address if it can, because `StandInAddresses` remembers each address.
+    private var idleAddresses: [Key: SocketAddress] = [:]
     private var pending: [SocketID: Pending] = [:]
     /// The sockets that have had their session. The system answers their further connects, usually with EISCONN.
     private var served: RecentValues<SocketID, Bool> = RecentValues(capacity: 65_536)
-    /// The last held connect of each thread that has reached its target.
-    private var reached: RecentValues<Caller, (call: Call, at: Deadline)> = RecentValues(capacity: 1024)
     /// Connections whose clients closed them before they were accepted. They may hold a whole upload.
     private var orphans: [Key: [Connection]] = [:]
     private var settlingTimer: Timer?
@@ -107,28 +97,16 @@ final class StandInPorts {
         }
         guard served[call.socket] == nil else { return redirect(call, to: key) }
 
-        let socket: Pending = Pending(key: key, firstCall: call, isHeld: !fillsPool(call, to: key), on: loop)
+        let socket: Pending = Pending(key: key, firstCall: call, on: loop)
         pending[call.socket] = socket
         socket.timer = Timer(on: loop) { [unowned self, unowned socket] in handle(socket) { $0.timedOut(now: $1) } }
         socket.session.onDialResult = { [weak self, weak socket] isOpen in
             guard let socket else { return }
-            if isOpen { self?.didReach(key, by: call) } else { self?.owner.didRefuseConnect(to: key) }
+            if isOpen { self?.owner.didReach(key) } else { self?.owner.didRefuseConnect(to: key) }
             self?.handle(socket) { $0.dialEnded(isOpen: isOpen, now: $1) }
         }
         handle(socket) { $0.callReceived(call, from: call.thread, now: $1) }
-        if socket.isHeld { owner.open(socket.session, to: key) }
-    }
-
-    /// Whether the thread still has a connection that has just reached this target. Holding each further connect would
-    /// cost an event loop a round trip for each connection of its pool.
-    private func fillsPool(_ call: Call, to key: Key) -> Bool {
-        guard let last = reached[Caller(thread: call.thread, key: key)] else { return false }
-        return loop.now - last.at < Self.burstTime && last.call.hasSocket
-    }
-
-    private func didReach(_ key: Key, by call: Call) {
-        reached[Caller(thread: call.thread, key: key)] = (call, loop.now)
-        owner.didReach(key)
+        owner.open(socket.session, to: key)
     }
 
     private func handle(_ socket: Pending, _ event: (inout Machine, _ now: Deadline) -> Machine.Action) {
@@ -172,8 +150,8 @@ final class StandInPorts {
     }
 
     private func openPort(for key: Key) throws(EngineError) -> Port {
-        func listen(at address: NumericAddress) throws(EngineError) -> Listener {
-            try Listener.listen(at: SocketAddress(address), backlog: 4096, shared: false, on: loop) { [unowned self] in
+        func listen(at address: SocketAddress) throws(EngineError) -> Listener {
+            try Listener.listen(at: address, backlog: 4096, shared: false, on: loop) { [unowned self] in
                 accept($0, for: key)
             }
         }
@@ -181,8 +159,12 @@ final class StandInPorts {
         if ports.count >= pending.count + Self.maxIdlePorts { closeIdlePorts() }
         guard let own = owner.router.standIns.portAddress(for: key.target.host) else { throw .limit }
         // Many containers have no ::1.
-        let preferred: Listener? = key.needsIPv6 ? try? listen(at: NumericAddress(high: 0, low: 1)) : nil
-        let listener: Listener = if let preferred { preferred } else { try listen(at: own) }
+        let ipv6: SocketAddress? = key.needsIPv6 ? SocketAddress(NumericAddress(high: 0, low: 1)) : nil
+        var preferred: Listener?
+        for case let address? in [idleAddresses.removeValue(forKey: key), ipv6] where preferred == nil {
+            preferred = try? listen(at: address)
+        }
+        let listener: Listener = if let preferred { preferred } else { try listen(at: SocketAddress(own)) }
         let address: SocketAddress = listener.address ?? SocketAddress(own)
         if key.stalledSocket != nil { listener.setDropsSYNs(true) }
 
@@ -194,7 +176,11 @@ final class StandInPorts {
 
     private func closeIdlePorts() {
         let used: Set<Key> = Set(pending.values.map(\.key))
-        for key in ports.keys where !used.contains(key) { ports.removeValue(forKey: key)?.listener.close() }
+        for (key, port) in ports where !used.contains(key) {
+            idleAddresses[key] = port.address
+            ports[key] = nil
+            port.listener.close()
+        }
     }
 
     // MARK: Connections
@@ -220,7 +206,6 @@ final class StandInPorts {
     private func join(_ client: Connection, with socket: Pending) {
         remove(socket)
         served[socket.firstCall.socket] = true
-        if !socket.isHeld { owner.open(socket.session, to: socket.key) }
         owner.join(client, with: socket.session, to: socket.key)
     }
 

@@ -40,11 +40,7 @@ struct HeldConnectStateMachine<Call> {
 
     private var state: State
 
-    init(isHeld: Bool = true, now: Deadline) {
-        state =
-            isHeld
-            ? .holding(callsByThread: [:], until: now + Self.maxHold) : .released(until: now + Self.arrivalTimeout)
-    }
+    init(now: Deadline) { state = .holding(callsByThread: [:], until: now + Self.maxHold) }
 
     var deadline: Deadline? {
         switch state {
