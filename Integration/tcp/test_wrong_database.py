@@ -146,13 +146,14 @@ def test_an_option_that_leads_elsewhere_is_refused(piko, service, tmp_path, line
 
 
 def test_only_a_connection_string_names_a_service(piko, service, tmp_path):
-    def status(*words: str) -> int:
-        return forward(node, "db", "--", "/nowhere/psql", *words, HOME=str(tmp_path)).returncode
+    def status(*words: str, tool: str = "psql") -> int:
+        return forward(node, "db", "--", f"/nowhere/{tool}", *words, HOME=str(tmp_path)).returncode
 
     node = piko.server()
     piko.agent("tcp", node, "db", service.addr)
     assert status("-c", "select 1 from jobs where service='web'") == status("-v", "service=web") == 127
     assert status("user=ann service=web") == status("--dbname=postgres:///?service=web") == 1
+    assert status(" dbname = x service = web") == status("-v", "service=web", tool="pg_dump") == 1
 
 
 def test_the_mariadb_client_is_refused_if_its_option_file_has_another_address(piko, service, tmp_path):

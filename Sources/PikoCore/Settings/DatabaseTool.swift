@@ -9,6 +9,8 @@ enum DatabaseTool {
     case mysqlClient
     /// Its `-c` is the number of clients.
     case redisBenchmark
+    /// Its `-v` sets a variable.
+    case psql
 
     init?(program path: String) {
         switch path.split(separator: "/").last.map(String.init) ?? "" {
@@ -26,7 +28,9 @@ enum DatabaseTool {
         case "mongosh", "mongo", "mongodump", "mongoexport", "mongofiles", "mongoimport", "mongorestore", "mongostat",
             "mongotop":
             self = .mongo
-        case "psql", "pgbench", "createdb", "dropdb":
+        case "psql":
+            self = .psql
+        case "pgbench", "createdb", "dropdb":
             self = .postgres
         case let name where name.hasPrefix("pg_"):
             self = .postgres
@@ -39,7 +43,7 @@ enum DatabaseTool {
     var addressArguments: String {
         switch self {
         case .mysql, .mysqlClient: "-h {host} -P {port}"
-        case .redis, .redisBenchmark, .postgres: "-h {host} -p {port}"
+        case .redis, .redisBenchmark, .postgres, .psql: "-h {host} -p {port}"
         case .mongo: "--host {host} --port {port}"
         }
     }
@@ -47,7 +51,7 @@ enum DatabaseTool {
     /// The port of 127.0.0.1 that the tool dials by default; nil if it uses a Unix socket.
     var defaultPort: UInt16? {
         switch self {
-        case .mysql, .mysqlClient, .postgres: nil
+        case .mysql, .mysqlClient, .postgres, .psql: nil
         case .redis, .redisBenchmark: 6379
         case .mongo: 27017
         }
@@ -58,7 +62,7 @@ enum DatabaseTool {
     func mayReadHostFromFile(arguments: [String], userOptions: String?) -> Bool {
         let options = Set(arguments.map { $0.prefix { $0 != "=" } })
         switch self {
-        case .redis, .redisBenchmark, .postgres: return false
+        case .redis, .redisBenchmark, .postgres, .psql: return false
         case .mongo: return options.contains("--config")
         case .mysql, .mysqlClient:
             if !options.isDisjoint(with: ["--defaults-file", "--defaults-extra-file", "--login-path"]) { return true }
@@ -73,7 +77,7 @@ enum DatabaseTool {
     /// - Parameter userOptions: the text of ~/.my.cnf.
     func bypass(by arguments: [String], of address: HostPort, userOptions: String?) -> String? {
         switch self {
-        case .postgres: return nil
+        case .postgres, .psql: return nil
         case .mongo:
             // A replica set can advertise a fixed port, but not one that the forward has yet to choose.
             let all: String = addresses(in: arguments).joined(separator: " ").lowercased()
@@ -130,19 +134,25 @@ enum DatabaseTool {
             return hosts + ports(nil) + arguments.values(of: "--uri")
                 + arguments.filter { $0.hasPrefix("mongodb://") || $0.hasPrefix("mongodb+srv://") }
                 + arguments.filter { $0.hasPrefix("{host}") || HostPort($0.prefix { $0 != "/" }) != nil }
-        case .postgres:
-            let strings: [String] = Self.connectionStrings(in: arguments)
+        case .postgres, .psql:
+            let strings: [String] = connectionStrings(in: arguments)
             let settings: [String] = Self.values(ofSetting: "port", in: strings)
             return ports("-p") + strings.filter { $0.hasPrefix("postgres") } + settings.map { ":\($0)" }
         }
     }
 
     /// A connection string of libpq begins with a keyword or is a URI. SQL and the value of an option are neither.
-    static func connectionStrings(in arguments: [String]) -> [String] {
+    func connectionStrings(in arguments: [String]) -> [String] {
+        let assignments: [String] = self == .psql ? ["-v", "--set", "--variable"] : ["-D"]
         let operands: [String] = zip([""] + arguments, arguments).compactMap { previous, word in
-            word.hasPrefix("-") || ["-v", "--set", "--variable", "-D"].contains(previous) ? nil : word
+            word.hasPrefix("-") || assignments.contains(previous) ? nil : word
         }
-        return (operands + arguments.values(of: "--dbname", "-d")).filter { name in
+
+        // libpq ignores spaces around a keyword.
+        let names: [String] = (operands + arguments.values(of: "--dbname", "-d")).map { name in
+            name.split(separator: "=", omittingEmptySubsequences: false).map(\.trimmed).joined(separator: "=")
+        }
+        return names.filter { name in
             name.hasPrefix("postgres://") || name.hasPrefix("postgresql://")
                 || name.prefix { !$0.isWhitespace }.contains("=")
         }

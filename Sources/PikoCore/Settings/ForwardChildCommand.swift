@@ -27,7 +27,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
     ) throws(ConfigurationError) -> String? {
         let arguments = words.dropFirst().map { String(decoding: $0, as: UTF8.self) }
         let tool: DatabaseTool? = DatabaseTool(program: name)
-        if tool == nil || tool == .postgres {
+        if tool == nil || tool == .postgres || tool == .psql {
             try checkPostgresService(arguments: arguments, at: address, variable: variable, file: file)
         }
         guard let tool else { return nil }
@@ -49,7 +49,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
 
         let isDefaultHost: Bool = HostClassifier.isWildcardOrLocalhost(address.host) && address.host != "::1"
         switch tool {
-        case .postgres, .mysqlClient: return nil
+        case .postgres, .psql, .mysqlClient: return nil
         case .mysql: if !addresses.isEmpty { return nil }
         case .redis, .redisBenchmark, .mongo:
             if address.port == tool.defaultPort, isDefaultHost || !addresses.isEmpty { return nil }
@@ -71,7 +71,8 @@ public struct ForwardChildCommand: Equatable, Sendable {
         arguments: [String], at address: HostPort, variable: (String) -> String?, file: (_ path: String) -> String?
     ) throws(ConfigurationError) {
         let isTool: Bool = name.split(separator: "/").last.map { $0 == "psql" || $0.hasPrefix("pg") } ?? false
-        let strings: [String] = isTool ? DatabaseTool.connectionStrings(in: arguments) : []
+        let tool: DatabaseTool = DatabaseTool(program: name) ?? .postgres
+        let strings: [String] = isTool ? tool.connectionStrings(in: arguments) : []
         let named: String? = DatabaseTool.values(ofSetting: "service", in: strings).last
         guard let service = named ?? variable("PGSERVICE"), !service.isEmpty else { return }
 
