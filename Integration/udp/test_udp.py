@@ -263,7 +263,7 @@ def test_a_service_gets_no_old_packets_when_its_agent_is_back(piko: Piko, tmp_pa
         addr = f"127.0.0.1:{service.getsockname()[1]}"
         piko.agent("udp", server, "game", addr).stop()
         client.sendto(b"old", ("127.0.0.1", port))
-        time.sleep(2.1)
+        time.sleep(3.1)
         piko.agent("udp", server, "game", addr)
 
         def arrives() -> bool:

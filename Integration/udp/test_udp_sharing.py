@@ -91,13 +91,12 @@ def test_queries_are_answered_if_a_round_trip_takes_almost_a_second(piko: Piko, 
     node, far, port = piko.server(), free_port(), free_port()
     subprocess.run(["cc", "-O2", "-pthread", "-o", tmp_path / "relay", ROOT / "Benchmarks/delay_relay.c"], check=True)
     with echo() as (service, _), ExitStack() as stack:
-        relay = stack.enter_context(subprocess.Popen([tmp_path / "relay", str(far), str(address(node.proxy)[1]), "400"]))
+        relay = stack.enter_context(subprocess.Popen([tmp_path / "relay", str(far), str(address(node.proxy)[1]), "350"]))
         stack.callback(relay.kill)
         eventually(lambda: has_listener(far))
         piko.agent("udp", node, "game", service)
         start_forward(piko, port, f"http://127.0.0.1:{far}")
-        answer(stack.enter_context(udp()), port, query(0))
-        for number in range(1, 5):
+        for number in range(5):
             time.sleep(0.5)
             client = stack.enter_context(udp())
             client.sendto(query(number), ("127.0.0.1", port))

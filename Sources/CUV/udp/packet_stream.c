@@ -10,7 +10,8 @@
 #include "sealed.h"
 
 // Packets that have waited this long for an agent are dropped, so that the service does not get outdated ones.
-enum { STALE_MS = 2000 };
+// Over a satellite link, a forward's first session needs 2.4 s to open.
+enum { STALE_MS = 3000 };
 
 typedef struct packet_stream {
     cuv_stream base;

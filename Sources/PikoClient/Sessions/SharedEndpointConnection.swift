@@ -13,8 +13,9 @@ final class SharedEndpointConnection: TunnelSessionHandler {
     private static let lostTimeout: TimeAmount = .minutes(10)
     /// A UDP client gets a new session only when its old one has ended.
     private static let udpLostTimeout: TimeAmount = .minutes(2)
-    /// A new UDP client's packets wait for only two seconds, in which another connection must open.
+    /// A new UDP client's packets wait for only three seconds, in which another connection must open.
     private static let udpPingTimeout: TimeAmount = .milliseconds(700)
+    private static let maxUDPPingTimeout: TimeAmount = .milliseconds(1500)
 
     let id: SharedConnectionID
     /// The TLS context with which the connection was dialled.
@@ -44,7 +45,9 @@ final class SharedEndpointConnection: TunnelSessionHandler {
 
         var settings: TunnelSettings = TunnelSettings(isClient: true)
         settings.lostTimeout = owner.pool?.carriesUDP == true ? Self.udpLostTimeout : Self.lostTimeout
-        if owner.pool?.carriesUDP == true { settings.pingTimeout = max(Self.udpPingTimeout, dialTime) }
+        if owner.pool?.carriesUDP == true {
+            settings.pingTimeout = min(max(Self.udpPingTimeout, dialTime), Self.maxUDPPingTimeout)
+        }
         settings.peerServesLate = true
         session = try TunnelSession.start(on: socket, settings: settings, handler: self)
 
