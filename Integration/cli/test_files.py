@@ -120,7 +120,7 @@ def test_an_error_in_a_file_names_the_file_the_line_and_the_key(run, file, text,
             "listeners[0].tls.root_cas: /nowhere: No such file or directory",
         ),
         (
-            "listeners:\n  - {endpoint_id: a, addr: 'http://h', tls: {root_cas: /nowhere}}\n",
+            "listeners:\n  - {endpoint_id: a, addr: 'http://localhost', tls: {root_cas: /nowhere}}\n",
             "listeners[0].tls.root_cas: /nowhere: No such file or directory",
         ),
         (
