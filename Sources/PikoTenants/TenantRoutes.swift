@@ -67,7 +67,7 @@ final class TenantRoutes {
         if old == nil, request.isCreateOnly || host.configuration.hasCustomDomain(ofTenant: id),
             let reason = exposures.first
         {
-            return answer(.error(409, message: "\(reason): choose another id"))
+            return answer(.error(409, message: "\(reason): choose another id, or add the tenant first"))
         }
         if let reason = configurationProblem(forTenant: id)
             ?? (old == nil ? endpointOwnershipConflict(ofNewTenant: id, now: now) : nil)

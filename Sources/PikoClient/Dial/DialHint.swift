@@ -240,8 +240,9 @@ private struct DialHint {
         case .refusedByPolicy: return "ask the owner of this endpoint's agent"
         case .disabled: return "ask the owner of the agent to run 'piko agent enable'"
         case .notListed: return "correct the target, or ask the owner of the agent to add it"
-        case .onlyNetwork: return "use 'piko forward --to HOST:PORT' or 'piko forward proxy'"
-        case .notNetwork: return "leave --to out, or start 'piko agent network' for this endpoint"
+        case .onlyNetwork: return "use 'piko forward --to HOST:PORT', 'piko forward network' or 'piko forward proxy'"
+        case .notNetwork:
+            return "use 'piko forward ENDPOINT' without --to, or start 'piko agent network' for this endpoint"
         case .anonymous: return "ask the operator of the server to set proxy.auth, or a rule in access"
         case .unknownHost:
             return "use a host name in \(connectURL) from the server's proxy.domains (default: domain); "

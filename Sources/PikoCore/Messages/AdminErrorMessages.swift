@@ -159,7 +159,7 @@ extension Message {
             409, "{endpoint} belongs to a connected agent", "Another agent serves one of the tenant's endpoints.",
             fix: "Choose another id, or stop the agent."),
         .response(
-            409, "{setting}: choose another id",
+            409, "{setting}: choose another id, or add the tenant first",
             "`hosts`, `ports` or an `everyone` rule names one of the tenant's endpoints.",
             fix: "Choose another id. If the endpoint is meant for the tenant, add the tenant before that setting."),
         .response(
