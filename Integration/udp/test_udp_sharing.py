@@ -87,11 +87,11 @@ def test_a_lone_query_is_answered_after_the_shared_connection_has_died_silently(
 
 @pytest.mark.slow
 @pytest.mark.plain("the link is a bare relay")
-def test_queries_are_answered_if_a_round_trip_takes_almost_a_second(piko: Piko, tmp_path: pathlib.Path) -> None:
+def test_queries_are_answered_if_a_round_trip_takes_a_second(piko: Piko, tmp_path: pathlib.Path) -> None:
     node, far, port = piko.server(), free_port(), free_port()
     subprocess.run(["cc", "-O2", "-pthread", "-o", tmp_path / "relay", ROOT / "Benchmarks/delay_relay.c"], check=True)
     with echo() as (service, _), ExitStack() as stack:
-        relay = stack.enter_context(subprocess.Popen([tmp_path / "relay", str(far), str(address(node.proxy)[1]), "350"]))
+        relay = stack.enter_context(subprocess.Popen([tmp_path / "relay", str(far), str(address(node.proxy)[1]), "550"]))
         stack.callback(relay.kill)
         eventually(lambda: has_listener(far))
         piko.agent("udp", node, "game", service)
