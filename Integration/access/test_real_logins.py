@@ -14,6 +14,7 @@ from support.pages import Page
 
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.insecure,
     pytest.mark.timeout(300),
     pytest.mark.plain("the ingress speaks HTTP to the nodes"),
     pytest.mark.tokenless("people have none"),

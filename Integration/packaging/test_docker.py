@@ -100,7 +100,8 @@ def test_podman_ignores_the_tags_for_the_classic_store(containers, tmp_path, fir
 def test_the_first_build_succeeds_every_time(docker, tmp_path, file):
     folder = shutil.copytree(ROOT / "docker", tmp_path / "docker")
     (folder / "production/secrets").mkdir(exist_ok=True)
-    (folder / "production/secrets/login_client_secret").touch()
+    for name in ("secret", "login_client_secret"):
+        (folder / "production/secrets" / name).touch()
     compose = ["compose", "-f", folder / file]
     for attempt in range(10):
         (folder / "Dockerfile").write_text(f"FROM scratch\nCOPY docker/Dockerfile /{attempt}\n")

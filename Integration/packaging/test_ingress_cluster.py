@@ -167,7 +167,8 @@ class World:
         return node
 
     def command(self, *words):
-        return subprocess.check_output([binary(), *words, "--config.path", self.piko.directory / "0.yaml"], text=True).strip()
+        command = [*self.network.prefix(0), binary(), *words, "--config.path", self.piko.directory / "0.yaml"]
+        return subprocess.check_output(command, text=True).strip()
 
     def bearer(self, *words):
         return {"authorization": "Bearer " + self.command("token", "client", *words)}

@@ -84,7 +84,7 @@ def prometheus(piko, authority, service, tmp_path):
 def test_every_query_works_and_names_metrics_that_exist(prometheus):
     alerts = {rule["name"]: rule["query"] for group in prometheus.ask("rules")["groups"] for rule in group["rules"]}
     panels = dashboard()
-    assert len(alerts) == 8 and len(panels) > 3
+    assert len(alerts) == 5 and len(panels) > 3
 
     names = set(re.findall(r"^(?:# TYPE )?(piko_\w+)", "\n".join(prometheus.pages), re.MULTILINE))
     used = {name for query in [*sum(panels.values(), []), *alerts.values()] for name in re.findall(r"piko_\w+", query)}

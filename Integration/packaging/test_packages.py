@@ -212,7 +212,7 @@ def test_the_program_can_be_relinked_with_a_modified_c_library(release, tmp_path
     (tmp_path / "libc.a").write_bytes(library.replace(b"No such file or directory", b"A message of our own libc"))
     run(folder / "relink", tmp_path)
     missing = ["--proxy.tls.cert", tmp_path / "missing", "--proxy.tls.key", tmp_path / "missing"]
-    assert "message of our own libc" in run(folder / "piko", "server", "--config.check", *missing, fails=True)
+    assert "message of our own libc" in run(folder / "piko", "server", "--config.check", "--insecure", *missing, fails=True)
 
 
 @long
