@@ -27,6 +27,7 @@ from peer import tls
 from peer.agent import FakeAgent
 from peer.client import fetch
 from peer.service import Service, reply, script
+from peer.websocket import Refused
 from peer.wire import Ended, connect
 
 from .place import Loopback, Namespaces, run
@@ -248,9 +249,13 @@ def of_operators(site: Site) -> Iterator[Fault]:
     own = json.loads(answer.body)
     yield "The device key image-7 expires in 2 days.", "New devices cannot enrol"
 
-    for machine in "12":
-        headers = [bearer(own["token"]), ("User-Agent", "piko/1"), ("x-piko-agent", machine)]
-        site.ends.enter_context(FakeAgent(second.upstream, own["name"], reply(), headers=headers))
+    def machine(number: str) -> FakeAgent:
+        headers = [bearer(own["token"]), ("User-Agent", "piko/1"), ("x-piko-agent", number), ("x-piko-place", number)]
+        return FakeAgent(second.upstream, own["name"], reply(), headers=headers)
+
+    site.ends.enter_context(machine("1"))
+    with contextlib.suppress(Refused):
+        machine("2")
     yield f"Two machines use the token of {own['name']}.", "They connect from 127.0.0.1"
 
     jwks = f"http://127.0.0.1:{free_port()}/keys"

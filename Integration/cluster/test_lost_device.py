@@ -27,6 +27,7 @@ from cluster.place import Namespaces
 pytestmark = [
     pytest.mark.long,
     pytest.mark.namespaces,
+    pytest.mark.insecure,
     pytest.mark.timeout(500),
     pytest.mark.tokenless("the tests make their own tokens"),
     pytest.mark.plain("the nodes have addresses of their own"),

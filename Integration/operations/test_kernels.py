@@ -152,7 +152,7 @@ def test_a_slow_client_gets_all_bytes_of_a_truncated_response_before_the_reset(p
     ("file", "selection"),
     [
         ("operations/test_kernels.py", "(two_pieces and True) or before_the_reset"),
-        ("tcp/test_slow_receivers.py", "printer_gets_the_whole_job and paper"),
+        ("tcp/test_slow_receivers.py", "printer_gets_the_whole_job and paper and tcp-tcp"),
     ],
     ids=["responses", "printer"],
 )

@@ -165,7 +165,7 @@ def test_a_printer_gets_the_whole_job_of_a_client_that_has_exited(piko, flags, r
             client.sendall(job)
             client.close()
             assert received.result() == job
-    assert "error" not in audit_line(agent) and DISCARDED not in agent.log
+            assert "error" not in audit_line(agent) and DISCARDED not in agent.log
 
 
 @pytest.mark.long
