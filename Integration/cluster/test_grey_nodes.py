@@ -123,7 +123,7 @@ def test_a_node_that_restarts_while_the_key_set_hangs_gets_no_requests(deploymen
     deployment.cleanup.enter_context(issuer)
     responds.set()
     for node in deployment.nodes:
-        node.command += ["--proxy.auth.jwks.endpoint", f"http://{issuer.addr}/"]
+        node.command += ["--proxy.auth.jwks.endpoint", f"http://{issuer.addr}/", "--insecure"]
         node.restart()
         deployment.settle()
 
