@@ -162,7 +162,8 @@ def test_a_wrong_certificate_behind_the_firewall_is_reported(
 
 def hellos_of_sessions(piko: Piko, authority: Authority, monkeypatch: pytest.MonkeyPatch, block: Callable) -> list[bool]:
     """Opens five sessions through a forward. Returns for each ClientHello whether it was large."""
-    node = start_node(piko, authority, monkeypatch, "proxy")
+    # An exchange in ffdhe8192 takes 0.3 s of CPU, so on a busy machine it would count as a stalled handshake.
+    node = start_node(piko, authority, monkeypatch, "proxy", "X25519")
     with Service(lambda conn: conn.send(b"hello"), raw=True) as service, Firewall(node.proxy, block) as firewall:
         piko.agent("tcp", node, "db", service.addr)
         flags = (*trust(authority), "--connect.resume", "0")
