@@ -80,6 +80,7 @@ def test_a_person_logs_in_with_the_browser_and_connects_by_name(office, service)
     port.wait_line(lambda line: "run 'piko login'" in line.get("error", ""))
 
 
+@pytest.mark.plain("the office has an http:// URL")
 def test_a_logout_that_no_node_stores_is_not_confirmed(piko):
     flags = "--upstream.auth.hmac-secret-key", AGENTS
     with contextlib.closing(Office(piko, RULES, *flags, env={"STATE_DIRECTORY": ""})) as office:

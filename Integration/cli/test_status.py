@@ -34,6 +34,7 @@ def test_without_endpoints_status_prints_an_empty_mapping(piko):
     assert (ended.child.returncode, ended.out) == (0, "{}\n")
 
 
+@pytest.mark.plain("with TLS, the pins follow")
 def test_status_alone_is_a_summary(piko, service):
     first, last = piko.servers(2)
     ask = ["server", "status", "--server.url", first.admin_url, *piko.asking]

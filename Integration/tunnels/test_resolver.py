@@ -46,6 +46,7 @@ def test_more_names_than_threads(piko, odd):
     agent.stop()
 
 
+@pytest.mark.tokenless("a token for an http:// URL of another machine is refused")
 def test_an_agents_server(piko, odd):
     ended = piko.run(
         "agent", "http", "web", "80", "--connect.url", "http://a.hung:8001", "--connect.timeout", "500ms", prefix=odd
@@ -56,6 +57,7 @@ def test_an_agents_server(piko, odd):
     agent.stop()
 
 
+@pytest.mark.tokenless("a token for an http:// URL of another machine is refused")
 def test_a_name_that_does_not_exist_is_named(piko, odd):
     agent = piko.agent("http", "http://a.nodata:8001", "web", "80", prefix=odd)
     line = agent.wait_line(lambda line: line["msg"] == "not connected to server")
@@ -64,6 +66,7 @@ def test_a_name_that_does_not_exist_is_named(piko, odd):
     )
 
 
+@pytest.mark.tokenless("a token for an http:// URL of another machine is refused")
 def test_a_forwards_server(piko, odd):
     forward = piko.forward("http://a.hung:8000", "db", "--connect.timeout", "500ms", prefix=odd)
     with Wire(connect(forward.addr)) as wire:
