@@ -107,6 +107,7 @@ def test_a_stream_counts_as_cut_early_unless_a_grace_period_had_ended():
     assert Talks([talk]).early([(11.0, 5.0, 16.2)]) and Talks([talk]).early([(1.0, 5.0, 6.2)])
 
 
+@pytest.mark.alone  # it asserts the rates of the load
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("mode", ["http", "tcp"])
 def test_one_node_behind_the_balancer_loses_nothing_while_nothing_happens(scene, mode):
