@@ -87,6 +87,7 @@ def test_status_shows_the_pin_of_the_served_key_and_init_that_of_the_next_one(pi
 
 
 @pytest.mark.namespaces
+@pytest.mark.linux("needs systemd")
 def test_install_without_a_token_keeps_the_token_and_changes_the_pins(piko, server, service, machine):
     words, both = ["agent", "install", "tcp", "db", service.addr], f"{server.pin};{Server(piko, 'new').pin}"
     assert machine.piko(*words, "--connect.token-file", server.token("agent", "db")).returncode == 0
