@@ -16,6 +16,7 @@ COMMANDS = [
     "gossip nodes", "gossip node home",
 ]
 PAGES = ["/status/fleet?limit=20&sort=-traffic", "/status/overview?limit=51"]
+LISTENERS_PER_AGENT = 10_000  # the limit of a file
 
 
 def endpoints(node):
@@ -38,10 +39,13 @@ def cost(piko, names):
     flags = ["--cluster.gossip.keys", "a5" * 32]
     nodes = [piko.server(*flags, "--cluster.node-id", "home")]
     nodes += [piko.server(*flags, "--cluster.join", nodes[0].gossip) for _ in range(2)]
-    path = piko.directory / f"{len(names)}.yaml"
-    path.write_text(json.dumps({"listeners": [{"endpoint_id": name, "addr": "127.0.0.1:1"} for name in names]}))
     connect = ["--connect.url", nodes[0].upstream_url, "--connect.share", "--connect.tunnels", "1", *piko.dialling]
-    agent = piko.start(PikoProcess, "agent", piko.looped("agent", "start", "--config.path", path, *connect))
+    agents = []
+    for first in range(0, len(names), LISTENERS_PER_AGENT):
+        listeners = [{"endpoint_id": name, "addr": "127.0.0.1:1"} for name in names[first : first + LISTENERS_PER_AGENT]]
+        path = piko.directory / f"{len(names)}-{first}.yaml"
+        path.write_text(json.dumps({"listeners": listeners}))
+        agents.append(piko.start(PikoProcess, "agent", piko.looped("agent", "start", "--config.path", path, *connect)))
     eventually(lambda: all(endpoints(node) == len(names) for node in nodes), 400)
     for words in COMMANDS:
         command = ["server", "status", *words.split(), "--server.url", nodes[0].admin_url, *piko.asking]
@@ -56,8 +60,9 @@ def cost(piko, names):
         # A short list ends after a few probes on a busy machine.
         assert probes > 10 or len(names) < 5000, "health checks do not wait for a list"
     before = traffic(nodes)
-    agent.kill()
-    agent.checked = True
+    for agent in agents:
+        agent.kill()
+        agent.checked = True
     eventually(lambda: not any(endpoints(node) for node in nodes), 400)
     # Departures are paced. A count that ended before the last one would depend on the speed of the machine.
     eventually(lambda: is_quiet(nodes), 400)
