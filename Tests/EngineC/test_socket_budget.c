@@ -284,6 +284,22 @@ static void empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_th
     end();
 }
 
+// Its buffer grows just after a sweep, and it has read recently, so it is neither idle nor paused.
+static void a_nearby_buffer_shrinks_soon_although_it_is_read(void) {
+    cuv_memory_set_limit(BUDGET / 2);
+    begin(true);
+    link_state *link = start_fast(1, false);
+    for (int i = 0; i < 150; i++) stall(1);
+    cuv_tcp_fd_resize_receive_buffer(link->fd, 2 * SHRUNK_BUFFER, true);
+    peer_send(link->peer, zeroes, PIECE);
+    settle();
+
+    advance_time(100);
+    stall(1);
+    CHECK(link->stream && receive_buffer(link) <= SHRUNK_BUFFER);
+    end();
+}
+
 // A warm pool: each socket has grown its buffer, and then pauses with nothing in it. Later, the bytes do arrive.
 static void a_forecast_shrinks_buffers_but_only_measured_bytes_abort(void) {
     cuv_memory_set_limit(BUDGET * 8);
@@ -337,6 +353,7 @@ int main(void) {
     a_small_buffer_grows_again_when_memory_is_free();
     a_narrow_buffer_grows_only_when_its_reader_is_no_longer_throttled();
     empty_buffers_of_the_heavy_account_shrink_before_a_burst_can_fill_them();
+    a_nearby_buffer_shrinks_soon_although_it_is_read();
     a_forecast_shrinks_buffers_but_only_measured_bytes_abort();
     a_socket_stays_charged_until_its_peer_has_read();
     return 0;

@@ -17,8 +17,8 @@
 // change:
 //
 //   tight      new ones begin with a small receive buffer, those that are not read stop growing, fewer bytes are unsent
-//   critical   grown receive buffers that are idle or not read shrink, because their peers could fill all of them at
-//              once; the kernel may never grow them again
+//   critical   grown receive buffers that are idle, not read or nearby shrink, because their peers could fill all of
+//              them at once; the kernel may never grow them again
 //
 // The carriers of sessions are only measured.
 //
@@ -44,7 +44,7 @@ enum {
     EXPECTED_MS = 300,            // how long after a pause the receive buffer counts as full
     PENDING_MS = 50,              // how long an accepted socket that is still empty slows down the listeners
     FILLING_MS = 2000,            // how long after a pause it is measured often
-    SWEEP_MS = 1000,              // how often a loop looks for idle sockets while the pressure is critical
+    SWEEP_MS = 100,               // how often a loop looks for grown buffers while the pressure is critical
 };
 
 static _Atomic int64_t dialled_count;
@@ -166,7 +166,8 @@ static uint32_t adjust_receiving(cuv_tcp *tcp, uint32_t size, cuv_socket_pressur
     uint32_t wanted = size;
     if (size == SMALL_BUFFER && has_outgrown_small_buffer(tcp, pressure)) wanted = USUAL_BUFFER;
     bool is_idle = !tcp->stream.claim && tcp->memory.unmeasured < MIN_STEP;
-    bool shrinks = size > SHRUNK_BUFFER && pressure == CUV_PRESSURE_CRITICAL && (is_idle || !tcp->reading);
+    bool may_shrink = size > SHRUNK_BUFFER && pressure == CUV_PRESSURE_CRITICAL;
+    bool shrinks = may_shrink && (is_idle || !tcp->reading || is_nearby(tcp));
     if (shrinks) wanted = SHRUNK_BUFFER;
 
     // A buffer that is always read holds little, and its size may be what limits the speed.
@@ -205,18 +206,18 @@ static void set_pending(cuv_tcp *tcp, bool is_pending) {
 
 static void measure(cuv_stream *stream);
 
-static void measure_if_idle(uv_handle_t *handle, void *unused) {
+static void measure_if_grown(uv_handle_t *handle, void *unused) {
     (void)unused;
     if (handle->type != UV_TCP || uv_is_closing(handle)) return;
     cuv_tcp *tcp = handle->data;
-    if (tcp->memory.receives_much && !tcp->stream.claim) measure(&tcp->stream);
+    if (tcp->memory.receives_much) measure(&tcp->stream);
 }
 
-// Idle sockets have no claim, so no tick measures them.
-static void sweep_idle_sockets(cuv_loop *loop) {
+// No tick measures an empty socket.
+static void sweep_grown_sockets(cuv_loop *loop) {
     if (cuv_loop_now_ms(loop) < loop->sweep_due_ms) return;
     loop->sweep_due_ms = cuv_loop_now_ms(loop) + SWEEP_MS;
-    uv_walk(&loop->uv, measure_if_idle, NULL);
+    uv_walk(&loop->uv, measure_if_grown, NULL);
 }
 
 static void measure(cuv_stream *stream) {
@@ -241,7 +242,7 @@ static void measure(cuv_stream *stream) {
     memory->step = is_relaxed ? (uint32_t)cuv_smaller((stream->bytes_read + stream->bytes_written) / 8, MAX_STEP) : 0;
     memory->unmeasured = 0;
     cuv_memory_set_socket_bytes(stream, charge, forecast_for(tcp, socket), paused_ms < FILLING_MS, measure);
-    if (pressure == CUV_PRESSURE_CRITICAL) sweep_idle_sockets(stream->loop);
+    if (pressure == CUV_PRESSURE_CRITICAL) sweep_grown_sockets(stream->loop);
 }
 
 static void count_bytes(cuv_tcp *tcp, size_t count) {
