@@ -211,12 +211,16 @@ def test_an_upload_may_pause_after_an_early_success_but_not_after_an_error(web, 
         assert received.get(timeout=10) == expected
 
 
-# After a half-close, a busy machine's pause of a second would end the upload.
-@pytest.mark.parametrize("kind", ["plain", "expect", pytest.param("half-close", marks=pytest.mark.alone)])
+def accept_early(conn, has_length):
+    length = b"Content-Length: 8\r\n" if has_length else b""
+    conn.send(b"HTTP/1.1 202 Accepted\r\nConnection: close\r\n" + length + b"\r\naccepted")
+
+
+@pytest.mark.parametrize("kind", ["plain", "expect", "half-close", "no length"])
 def test_an_upload_goes_on_after_an_early_success_that_closes_the_connection(web, kind):
     def handler(conn, head):
-        conn.reply(202, b"accepted", [("Connection", "close")])
-        if kind == "half-close":
+        accept_early(conn, has_length=kind != "no length")
+        if kind in ("half-close", "no length"):
             conn.shut()
         try:
             received.put(len(conn.read_body(head).body))
@@ -230,19 +234,24 @@ def test_an_upload_goes_on_after_an_early_success_that_closes_the_connection(web
         fields = [("Host", "a.b"), ("X-Piko-Endpoint", web.endpoint), ("Content-Length", str(total)), *expects]
         client.send(http1.head_bytes("POST / HTTP/1.1", fields))
         assert client.response().body == b"accepted"
+        time.sleep(2.5 if kind == "half-close" else 0)
         client.send(b"x" * total)
         assert received.get(timeout=30) == total
 
 
-def test_an_upload_ends_if_the_service_closes_after_an_early_success(web):
+@pytest.mark.parametrize("has_length", [True, False])
+def test_an_upload_ends_if_the_service_closes_after_an_early_success(web, has_length):
     def handler(conn, head):
-        conn.reply(202, b"accepted", [("Connection", "close")])
+        accept_early(conn, has_length)
         conn.close()
 
     with web.serve(handler).client() as client:
         fields = [("Host", "a.b"), ("X-Piko-Endpoint", web.endpoint), ("Content-Length", str(1 << 40))]
         client.send(http1.head_bytes("POST / HTTP/1.1", fields))
         assert client.response().body == b"accepted"
+        client.send(b"x" * 1000)
+        time.sleep(0.2)
+        client.send(b"x" * 1000)
         assert client.ends()
 
 

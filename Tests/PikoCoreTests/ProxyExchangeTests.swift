@@ -360,17 +360,14 @@ import Testing
         #expect(run.on(last) == [.stopUpload, .abortUpstream, .finish(.complete, .close)])
     }
 
-    @Test("early response: after the service's half-close, an accepted body goes on while it moves")
+    @Test("early response: after the service's half-close, an accepted body goes on, also after a pause")
     func earlyAndHalfCloses() {
         var run = Run(post(), .streamed)
         run.on(.upstreamOpened(confirmed: true, isLast: false))
         run.on(.responseHead(response()))
         run.on(.downloadEnded(.complete))
         #expect(run.on(.serviceEnded).isEmpty)
-        #expect(run.on(.linger(moving: true)) == [.startLinger])
-
-        var stalled = run
-        #expect(stalled.on(.linger(moving: false)) == [.stopUpload, .abortUpstream, .finish(.complete, .close)])
+        #expect(run.on(.linger(moving: false)) == [.startLinger])
         #expect(run.on(.uploadEnded(.complete)) == [.releaseUpstream(reusable: false), .finish(.complete, .keep)])
     }
 

@@ -283,8 +283,8 @@ extension HTTPExchange {
         let needsClose = head.framing == .untilClose || (request.version == .http10 && head.framing == .chunked)
         showsBreak = !needsClose
         let awaitsBody = head.keepAlive && !awaitsContinue && upload != .broken
-        // The body of a success must arrive, unless the client needs a close to see the end of the response.
-        canFinishUpload = awaitsBody || isAccepted && !needsClose
+        // The body of a success must arrive, unless the client needs a close to see the end: HTTP/1.0 has no chunks.
+        canFinishUpload = awaitsBody || isAccepted && !(needsClose && request.version == .http10)
         let losesLogin = endsWithUpstream && !head.keepAlive
         let goesOn = mayKeepClient && !needsClose && !losesLogin && (upload == .complete || awaitsBody)
         keepsClient = request.keepAlive && goesOn
@@ -324,10 +324,9 @@ extension HTTPExchange {
         return Directives(.releaseUpstream(reusable: isReusable), .finish(.complete, keepsClient ? .keep : .close))
     }
 
-    /// An accepted body goes on while it moves. A service that has closed answers it with a reset.
+    /// An accepted body goes on. A service that has closed answers it with a reset.
     private mutating func serviceEnded(search: inout UpstreamSearch) -> Directives {
         guard phase == .finishing, isAccepted else { return upstreamClosed(search: &search) }
-        isAccepted = false
         isReusable = false
         return Directives()
     }

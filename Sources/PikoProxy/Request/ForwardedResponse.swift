@@ -55,9 +55,11 @@ struct ForwardedResponse {
         if response.framing == .chunked, request.traits.version == .http10 {
             framing = .dechunked
             rewrite.removesChunks = true
-        } else if response.framing == .untilClose, request.traits.version == .http11, !kind.isStream {
+        } else if response.framing == .untilClose, request.traits.version == .http11,
+            !kind.isStream || request.exchange.isUploading
+        {
             // Only a reset would show that this body is truncated, and proxies such as HAProxy do not pass a reset on.
-            // A stream has its own signal for that.
+            // A stream has its own signal for that, but its end would also end the upload.
             framing = .untilEndInChunks
             rewrite.lines += "transfer-encoding: chunked\r\n"
         }
