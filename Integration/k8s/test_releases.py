@@ -111,6 +111,7 @@ def test_the_manifests_replace_the_previous_ones_and_require_tokens(kubernetes, 
 def test_the_smallest_release_and_its_notes(reader, namespace):
     install = ("helm install piko ./charts/piko --set image.repository=registry.example.com/piko"
                " --set secret.create=true --set persistence.enabled=true --set persistence.size=1Gi")
+    assert "trusted_proxies" in reader.shell(f"! {install} --set ingress.enabled=true,domain=piko.example.com 2>&1")
     assert "hello\n" in follow_notes(reader, reader.shell(install))
     assert "secret_file" in reader.shell("kubectl get configmap piko -o yaml")
 

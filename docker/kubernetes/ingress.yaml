@@ -2,7 +2,7 @@
 # TLS for the agents and clients of server.yaml, through the default ingress controller. Set your domain, then:
 #   kubectl create secret tls piko-web --cert cert.pem --key key.pem
 #   kubectl apply -f ingress.yaml
-# An Ingress cannot remove a client's Forwarded header. Configure your controller: see docs/operations/load-balancers.md.
+# In server.yaml, set proxy.trusted_proxies to your controller's addresses. Otherwise clients can forge forwarded headers.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

@@ -44,7 +44,7 @@ A variable in place of a section may set any key in it. */ -}}
 {{- end }}
 {{- end }}
 
-{{- /* Refuses open ports, weak keys, and a new release that would forget its revocations. */ -}}
+{{- /* Refuses open ports, weak keys, and a new release that would pass forged headers on or forget its revocations. */ -}}
 {{- define "piko.checkSafety" -}}
 {{- if not (include "piko.isInsecure" .) }}
 {{- /* `helm template` and Argo CD always look like a first installation, and an old release cannot gain volumes. */}}
@@ -70,6 +70,9 @@ A variable in place of a section may set any key in it. */ -}}
 {{- if and (include "piko.sets" (append $sets (printf "%s.auth.jwks.endpoint" $port))) (not (include "piko.sets" (append $sets (printf "%s.auth.audience" $port)))) }}
 {{- fail (printf "config.%s.auth.audience: tokens for the issuer's other services would be accepted. Set it to the aud claim of piko's tokens, or to none if they have none; for none, first upgrade with insecure=true, because pods of 0.10.0 would refuse all tokens. To allow it: insecure=true" $port) }}
 {{- end }}
+{{- end }}
+{{- if and $isNew .Values.ingress.enabled (not (include "piko.sets" (list . .Values.config "proxy.trusted_proxies"))) }}
+{{- fail "config.proxy.trusted_proxies: clients could forge forwarded headers, because an Ingress cannot drop them. Set it to the addresses of your ingress controller, such as [10.0.0.0/8]. To allow it: insecure=true" }}
 {{- end }}
 {{- if $lacksVolume }}
 {{- fail "persistence: a restart would lose revocations and tenants. Set persistence.enabled=true, or persistence.existingClaim. To allow it: insecure=true" }}
