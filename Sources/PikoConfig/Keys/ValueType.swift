@@ -121,7 +121,7 @@ extension ValueType<String> {
     static var text: Self { Self("TEXT", "a text", read: { $0 }) }
 
     /// A text that `isValid` accepts, as it is written.
-    private static func text(_ placeholder: String, _ expected: String, _ isValid: @escaping (String) -> Bool) -> Self {
+    private static func text(_ placeholder: String, _ expected: String, isValid: @escaping (String) -> Bool) -> Self {
         Self(placeholder, expected, read: { isValid($0) ? $0 : nil })
     }
 
@@ -194,7 +194,7 @@ extension ValueType<String> {
 
     /// An endpoint, which must be usable as a path segment without encoding.
     static var endpoint: Self {
-        .text("ENDPOINT", "an endpoint id of letters, digits and - . _ ~ : @", EndpointName.isValid)
+        .text("ENDPOINT", "an endpoint id of letters, digits and - . _ ~ : @", isValid: EndpointName.isValid)
     }
 
     /// An endpoint, or a part of one.

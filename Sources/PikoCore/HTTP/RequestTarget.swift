@@ -6,9 +6,9 @@
 /// A request target, split in place.
 struct RequestTarget {
     /// From "/" or "?" to the end, as sent. Empty for an absolute target without a path, for CONNECT and for "*".
-    let path: UnsafeRawBufferPointer
+    private(set) var path: UnsafeRawBufferPointer
     /// The authority of an absolute target or of CONNECT, else nil.
-    let authority: HostValue?
+    private(set) var authority: HostValue?
     let form: Form
     /// The port of an authority that names none; empty for CONNECT.
     private(set) var defaultPort: StaticString = ""
@@ -17,22 +17,26 @@ struct RequestTarget {
 
     init(_ target: UnsafeRawBufferPointer, method: KnownMethod) throws(HeadFault) {
         guard let first = target.first else { throw .badTarget }
-        let nothing = UnsafeRawBufferPointer(rebasing: target[0..<0])
+        path = UnsafeRawBufferPointer(rebasing: target[0..<0])
         if method == .connect {
             guard let value = HostValue(target), !value.port.isEmpty else { throw .badTarget }
-            (path, authority, form) = (nothing, value, .authority)
+            authority = value
+            form = .authority
         } else if first == ByteClass.slash {
-            (path, authority, form) = (target, nil, .origin)
+            path = target
+            form = .origin
         } else if first == UInt8(ascii: "*") {
             guard target.count == 1, method == .options else { throw .badTarget }
-            (path, authority, form) = (nothing, nil, .asterisk)
+            form = .asterisk
         } else {
             let url = URLParts(target)
             guard url.isHTTP || url.isHTTPS, url.target.first != UInt8(ascii: "#"),
                 let value = HostValue(UnsafeRawBufferPointer(rebasing: url.authority))
             else { throw .badTarget }
             defaultPort = url.isHTTP ? "80" : "443"
-            (path, authority, form) = (UnsafeRawBufferPointer(rebasing: url.target), value, .absolute)
+            path = UnsafeRawBufferPointer(rebasing: url.target)
+            authority = value
+            form = .absolute
         }
     }
 }
