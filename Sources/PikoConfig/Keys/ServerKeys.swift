@@ -31,7 +31,7 @@ extension ServerConfiguration {
             \.insecure,
             """
             Listen on all interfaces, for any host name. Allow ports without authentication, issuers without TLS, \
-            weak keys, tenants without endpoints, and changes that no node stores.
+            weak keys, a JWKS without an audience, tenants without endpoints, and changes that no node stores.
             """)
     }
 
