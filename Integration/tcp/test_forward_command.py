@@ -277,7 +277,32 @@ def test_the_exit_status_is_that_of_the_command(forward: list, command: list[str
 def test_a_port_that_the_user_has_named_may_stay_unused(forward: list) -> None:
     for port in ("0", str(free_port())):
         done = run(*forward, port, "raw", "--", "true")
-        assert (done.returncode, done.stderr) == (0, b"")
+        assert (done.returncode, b"did not connect" in done.stderr) == (0, port != "0")
+
+
+@pytest.mark.require("root")
+@pytest.mark.linux
+def test_a_database_client_s_port_refuses_a_sender_that_has_closed(piko: Piko, tmp_path: pathlib.Path) -> None:
+    """The kernel no longer knows the user of a closed socket."""
+    tool = tmp_path / "redis-cli"
+    tool.write_text('#!/bin/bash\necho $PIKO_PORT; read -r line\n'
+                    'exec 3<>/dev/tcp/127.0.0.1/$PIKO_PORT; echo own >&3; read -r line <&3\n')
+    tool.chmod(0o755)
+    received: list[bytes] = []
+    with Service(lambda conn: (received.append(conn.read_exact(4)), conn.send(b"ok\n")), raw=True) as service:
+        node = piko.server()
+        piko.agent("tcp", node, "db", service.addr)
+        words = [binary("forward"), "forward", "--connect.url", node.proxy_url, *piko.dialling, "db", "--", tool]
+        with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                port = process.stdout.readline().strip()
+                process.send_signal(signal.SIGSTOP)
+                run("bash", "-c", f"echo bad >/dev/tcp/127.0.0.1/{port}", user=60002)
+                process.send_signal(signal.SIGCONT)
+                process.communicate("\n", PATIENCE)
+            finally:
+                process.kill()
+    assert (received, process.returncode) == ([b"own\n"], 0)
 
 
 @pytest.mark.require("root")

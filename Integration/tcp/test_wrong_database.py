@@ -88,6 +88,7 @@ def test_the_tools_of_mariadb_reach_the_endpoint_whatever_their_files_say(piko, 
         "mariadb-check shop": "remote", "mysqlshow shop": "remote", f"mariadb -Nh localhost {ask}": "remote",
         f"mariadb -h localhost -P {{port}} {ask}": "remote", f"mariadb -NP LOCAL {ask}": "remote",
         f"mariadb -P LOCAL {ask}": "refused", "mysqldump --version": "succeeds", "mysqlshow --no-defaults --help": "succeeds",
+        "mariadb --no-defaults --print-defaults": "succeeds",
         "sh -c 'mysqldump shop | gzip >/dev/null'": "caught", "nice mysqldump shop": "caught", "timeout 60 mysqldump shop": "caught",
         "mysqladmin -P {port} -f drop shop": "succeeds",
     })
@@ -143,6 +144,7 @@ def test_the_tools_of_postgresql_reach_the_endpoint_whatever_the_service_says(pi
         f"env -u PGSERVICE {psql} -U postgres": "remote", f"nice {psql}": "refused",
     }, PGSERVICE="dev")
     both.check({f"nice {psql}": "remote"}, PGSERVICE="login")
+    both.check({f"{psql} -F --": "remote", f"{psql} postgres": "remote"}, PGSERVICE="dev", POSIXLY_CORRECT="1")
     both.check({psql: "refused", f"{psql} hostaddr={{host}}": "remote", f"{psql} service=local": "remote"}, PGSERVICE="other")
 
     # A service that leads to the forward keeps its host, which the certificate and ~/.pgpass name.
@@ -158,16 +160,20 @@ def test_the_tools_of_postgresql_reach_the_endpoint_whatever_the_service_says(pi
     assert (ask(both.laptop, users), ask(both.remote, users)) == ("", "ann\n")
 
 
-def test_a_mysql_client_keeps_the_host_that_it_verifies_and_is_reported_if_it_goes_elsewhere(piko, service, tmp_path):
+def test_a_mysql_client_keeps_the_host_that_it_verifies_and_fails_if_it_goes_elsewhere(piko, service, tmp_path):
     node, port, tool = piko.server(), str(free_port()), tmp_path / "mysql"
     piko.agent("tcp", node, "db", service.addr)
     tool.write_text('#!/bin/sh\necho "$@"\n')
     tool.chmod(0o755)
 
-    for option, is_kept in [("--ssl-mode=VERIFY_IDENTITY", True), ("--ssl-verify-server-cert", True), ("--ssl", False)]:
-        done = forward(node, port, "db", "--", tool, "-h", "db.corp.test", option)
-        assert (done.returncode, f"--port={port}" in done.stdout, "--host" in done.stdout) == (0, True, not is_kept), done
-        assert "did not connect" in done.stderr
+    # An option file may ask to verify it.
+    done = forward(node, port, "db", "--", tool, "-h", "db.corp.test")
+    assert (done.returncode, done.stdout) == (1, f"-h db.corp.test --protocol=tcp --port={port}\n"), done
+    assert "never connected" in done.stderr
+
+    tool.unlink()
+    done = forward(node, "db", "--", tool)
+    assert done.returncode == 127 and "did not connect" not in done.stderr, done
 
 
 @pytest.mark.parametrize("is_fixed", [False, True])

@@ -154,8 +154,8 @@ public struct Piko: Sendable {
     /// let url = "postgresql://app@127.0.0.1:\(port)/app"
     /// ```
     ///
-    /// The port listens on 127.0.0.1, where every program of this machine can reach it. It stays open until
-    /// ``PikoPort/close()`` or the end of the process.
+    /// The port listens on 127.0.0.1 until ``PikoPort/close()`` or the end of the process. On Linux, it accepts only
+    /// your user, root and the users of your child processes, unless you name its number.
     ///
     /// - Parameters:
     ///   - endpoint: the TCP endpoint that clients of the port reach.

@@ -38,9 +38,12 @@ final class PortBridge: Sendable {
     }
 
     private func listen(at address: SocketAddress, _ settings: EndpointDial) -> Result<Int, PikoError> {
+        let users: LocalUsers = LocalUsers { [logger] in
+            logger.warning("refused another user at a temporary port: name a port", metadata: ["uid": "\($0)"])
+        }
         do throws(EngineError) {
             let listener = try Listener.listen(at: address, shared: false, on: parts.loop) { [self] in
-                accept($0, settings)
+                if address.port != 0 || users.admits($0, of: .tcp) { accept($0, settings) } else { $0.abort() }
             }
             parts.value = Parts(listener: listener)
             return .success(Int(listener.address?.port ?? address.port))

@@ -111,6 +111,25 @@ import Testing
             #expect(throws: (any Error).self) { try TCPClient(port: closed) }
         }
     }
+
+    #if os(Linux)
+        @Test(.enabled(if: getuid() == 0, "needs root")) func onlyANamedPortAdmitsOtherUsers() async throws {
+            @Sendable func askAsAnotherUser(at port: Int) async throws -> String? {
+                try await blocking { try? TCPClient(port: port, user: 60002).ask("hello") }
+            }
+
+            try await serving(echo) { server in
+                let number = try await server.piko.forward("echo") { port in
+                    #expect(try await askAsAnotherUser(at: port.number) == nil)
+                    return port.number
+                }
+                let reply = try await server.piko.forward("echo", port: number) { _ in
+                    try await askAsAnotherUser(at: number)
+                }
+                #expect(reply == "hello")
+            }
+        }
+    #endif
 }
 
 @Suite struct PikoErrorTests {
@@ -189,8 +208,9 @@ final class TCPClient: Sendable {
     struct Refused: Error {}
     let descriptor: Int32
 
-    init(port: Int) throws {
+    init(port: Int, user: uid_t? = nil) throws {
         descriptor = socket(AF_INET, streamSocket, 0)
+        if let user { precondition(fchown(descriptor, user, user) == 0) }
         var address = sockaddr_in()
         address.sin_family = sa_family_t(AF_INET)
         address.sin_port = in_port_t(port).bigEndian

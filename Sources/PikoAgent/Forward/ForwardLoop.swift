@@ -71,8 +71,11 @@ final class ForwardLoop: EndingLoop {
         let onLimit = configuration.amplificationReporter(
             at: address, endpoint: port.endpoint, to: log, names: shared.names)
         try port.listen(at: address, isShared: isShared, on: loop, onLimit: onLimit) { [unowned self] in
-            let isPrivate: Bool = port.isTemporary && configuration.command != nil
-            guard !isPrivate || shared.users.admits($0, of: port.service) else { return $0.abort() }
+            if port.isTemporary, let command = configuration.command,
+                !shared.users.admits($0, of: port.service, mayOnlySend: !command.isDatabaseClient)
+            {
+                return $0.abort()
+            }
             if port.service == .udp { acceptUDP($0, at: port) } else { accept($0, at: port) }
         }
         port.reportRefusals { [unowned self, unowned port] in didRefuseClient(of: port.endpoint) }

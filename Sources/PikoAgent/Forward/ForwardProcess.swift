@@ -55,9 +55,11 @@ public final class ForwardProcess {
             }
         }
         // Only now, because a short command can end before its connection is accepted.
-        if let command = configuration.command, shared.wasBypassed {
-            if command.mustConnect, shared.commandStatus == 0 { return reportBypass() }
-            if command.mustConnect || command.isDatabaseClient {
+        if let command = configuration.command, shared.wasBypassed, ![126, 127].contains(shared.commandStatus) {
+            let hasFixedPort: Bool = command.needsServer && configuration.ports.contains { !$0.isAnyPort }
+            let mustConnect: Bool = command.mustConnect || hasFixedPort && command.isDatabaseClient
+            if mustConnect, shared.commandStatus == 0 { return reportBypass() }
+            if mustConnect || hasFixedPort {
                 log.warn("the command did not connect to the forward: pass {host} and {port} in its arguments")
             }
         }

@@ -14,7 +14,7 @@ final class ForwardSharedState: Sendable {
     let status = ProcessStatus(of: .forward)
     let affinity = AgentAffinity()
     let counters: ForwardCounters = ForwardCounters()
-    let users: CommandUsers
+    let users: LocalUsers
     /// Whether any client has connected to a local port.
     private let hasAccepted = Atomic(false)
     /// Whether the command was started.
@@ -26,7 +26,12 @@ final class ForwardSharedState: Sendable {
     init(log: Log, names: SettingNameFormatter) {
         self.log = log
         self.names = names
-        users = CommandUsers(log: log.named("forward"))
+        users = LocalUsers { user in
+            log.named("forward").warn("refused another user at a temporary port") {
+                $0.add("uid", Int(user))
+                $0.add("hint", "to admit all users, name a port: piko forward PORT ENDPOINT -- COMMAND")
+            }
+        }
     }
 
     /// Records that an agent of the endpoint was reached. That proves that the server is reachable, too.

@@ -51,15 +51,14 @@ enum DatabaseTool {
         switch self {
         case .mongo: return []
         case .mysql:
-            let words: [String] = arguments.map { $0.lowercased() }
-            hasHost = hasHost && words.contains { $0 == "--ssl-verify-server-cert" || $0.hasSuffix("verify_identity") }
             return [(end, ["--protocol=tcp", "--port=\(address.port)"] + (hasHost ? [] : ["--host=\(address.host)"]))]
         case .redis, .redisBenchmark: return [(0, ["-h", address.host, "-p", String(address.port)])]
         case .postgres, .psql:
             if ["host", "hostaddr"].contains(where: { !libpqValues(of: $0, in: arguments).isEmpty }) { hasHost = true }
             if service == address.host || service == "localhost" && address.host == "127.0.0.1" { hasHost = true }
-            // Ours comes first, so that it outranks none.
-            return [(0, hasHost ? [] : ["-h", address.host]), (end, ["-p", String(address.port)])]
+            // Our host outranks none. At the end, an option may be taken for an operand, as with POSIXLY_CORRECT.
+            let mayHavePort: Bool = arguments.contains { $0.hasPrefix("-") && $0.contains("p") }
+            return [(0, hasHost ? [] : ["-h", address.host]), (mayHavePort ? end : 0, ["-p", String(address.port)])]
         }
     }
 

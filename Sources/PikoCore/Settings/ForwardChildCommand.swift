@@ -46,7 +46,7 @@ public struct ForwardChildCommand: Equatable, Sendable {
         if tool == .redis || tool == .redisBenchmark { return !(informing + ["-v"]).contains(options.first ?? "") }
 
         let names: Set<String> = Set(options.map { word in String(word.prefix { $0 != "=" }) })
-        guard names.isDisjoint(with: informing + ["-V", "-?"]) else { return false }
+        guard names.isDisjoint(with: informing + ["-V", "-?", "--print-defaults"]) else { return false }
         guard program == "pg_restore" else { return true }
 
         // Without a database, it writes a script.
