@@ -92,6 +92,7 @@ def test_the_tools_of_mariadb_reach_the_endpoint_whatever_their_files_say(piko, 
         "sh -c 'mysqldump shop | gzip >/dev/null'": "caught", "nice mysqldump shop": "caught", "timeout 60 mysqldump shop": "caught",
         "mysqladmin -P {port} -f drop shop": "succeeds",
     })
+    assert "requires an argument" in both.outcome("mariadb shop -Ne")
     assert (tmp_path / "laptop/mariadb/shop").exists() and not (tmp_path / "remote/mariadb/shop").exists()
 
 

@@ -39,7 +39,7 @@ final class PortBridge: Sendable {
 
     private func listen(at address: SocketAddress, _ settings: EndpointDial) -> Result<Int, PikoError> {
         let users: LocalUsers = LocalUsers { [logger] in
-            logger.warning("refused another user at a temporary port: name a port", metadata: ["uid": "\($0)"])
+            logger.warning("refused another user at a temporary port", metadata: ["uid": "\($0)"])
         }
         do throws(EngineError) {
             let listener = try Listener.listen(at: address, shared: false, on: parts.loop) { [self] in

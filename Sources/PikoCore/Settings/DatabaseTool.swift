@@ -45,7 +45,13 @@ enum DatabaseTool {
     /// - Parameter service: the host that the command's PostgreSQL service dials.
     func options(for address: HostPort, among arguments: [String], service: String?) -> [(Int, [String])] {
         // The last option wins, and `--defaults-file` must stay first.
-        let end: Int = arguments.firstIndex(of: "--") ?? arguments.count
+        var end: Int = arguments.firstIndex(of: "--") ?? arguments.count
+        // An option whose value is missing would take ours for it.
+        if let last = arguments[..<end].last, last.count > 1, last.hasPrefix("-"), !last.hasSuffix("-defaults"),
+            last.allSatisfy({ $0 == "-" || $0.isLetter })
+        {
+            end -= 1
+        }
         // The command's own host is the name in the certificate, and in ~/.pgpass.
         var hasHost: Bool = !arguments.values(of: "--host", "-h").isEmpty
         switch self {
