@@ -42,7 +42,7 @@ final class StandardEnd {
         // The loop has logged a session that did not resume.
         if end.error?.isOfInterruption != true, end.error != .aborted {
             shared.log.named("forward").warn("the session broke") {
-                $0.add("lost", end.hasSecondEnded ? "input" : "output")
+                $0.add("lost", end.hasSecondEnded ? "input" : "input or output")
                 $0.add("error", (end.error ?? .reset).description)
             }
         }
