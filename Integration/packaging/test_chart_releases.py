@@ -126,10 +126,11 @@ def test_pods_that_are_not_ready_do_not_block_a_drain(helm, chart, name):
         assert items["PodDisruptionBudget", f"web-{chart}"]["spec"].get("unhealthyPodEvictionPolicy") == policy
 
 
-def test_routes_leave_the_forwarded_headers_to_nodes_that_know_their_gateway(helm):
-    config = {"proxy": {"trusted_proxies": ["10.0.0.0/8"]}}
+@pytest.mark.parametrize("headers", [[], ["X-Forwarded-Prefix"]])
+def test_routes_drop_the_forwarded_headers_unless_the_gateway_sets_some(helm, headers):
+    config = {"proxy": {"trusted_proxies": ["10.0.0.0/8"], "trusted_headers": headers}}
     [rule] = helm.template(values=values("gateway", config=config))["HTTPRoute", "web-piko-proxy"]["spec"]["rules"]
-    assert "timeouts" in rule and "filters" not in rule
+    assert "timeouts" in rule and ("filters" in rule) == (not headers)
 
 
 def test_the_chart_refuses_a_jwks_without_an_audience_before_it_changes_a_node(helm):

@@ -150,7 +150,7 @@ gateway:
   # Your gateways, such as [{name: public, namespace: gateways}].
   parentRefs: []
   # Whether the routes turn off the gateway's request timeout with `timeouts`, and, without
-  # config.proxy.trusted_proxies, drop clients' forwarded headers with a filter. Set false if your gateway refuses
+  # config.proxy.trusted_headers, drop clients' forwarded headers with a filter. Set false if your gateway refuses
   # either. Default: false if the cluster has the gateway APIs of GKE or AWS and no Envoy Gateway, otherwise true.
   timeouts: null
   # Routes gRPC requests to the service RELEASE-grpc, which the gateway reaches with HTTP/2. Not with tls.proxy.

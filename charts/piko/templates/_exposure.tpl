@@ -120,9 +120,9 @@ redirect: {{ . }}
 {{- omit (include "piko.ports" . | fromYaml) "proxy" "redirect" "upstream" "admin" | toYaml }}
 {{- end }}
 
-{{- /* Without trusted_proxies, nodes pass these headers on, so the gateway drops them. Those of AWS refuse this. */ -}}
+{{- /* Nodes without trusted_proxies, and those of 0.10.0, pass these headers on. The gateways of AWS refuse this. */ -}}
 {{- define "piko.forwardedFilter" -}}
-{{- if not (include "piko.sets" (list . .Values.config "proxy.trusted_proxies")) }}
+{{- if not (include "piko.sets" (list . .Values.config "proxy.trusted_headers")) }}
       filters: [{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Forwarded, X-Forwarded-Host, X-Real-IP, True-Client-IP, X-Forwarded-Port, X-Forwarded-Ssl, X-Forwarded-Scheme, X-Forwarded-Prefix]}}]
 {{- end }}
 {{- end }}
