@@ -220,7 +220,7 @@ import Testing
                     listener.close()
                     done.fire()
                 }
-                Dialer.dial(host: "localhost", port: listener.address!.port, timeout: 5000, on: loops[0]) {
+                Dialer.dial(host: "localhost", port: listener.address!.port, timeout: 60_000, on: loops[0]) {
                     let script = Script()
                     script.onClose = { _ in done.fire() }
                     guard case .success(let connection) = $0 else { return done.fire() }

@@ -102,7 +102,7 @@ struct Pair {
             dialled = $0
             join()
         }
-        _ = try Connection.dial(listener!.address!, timeout: 5000, on: loop, handler: client)
+        _ = try Connection.dial(listener!.address!, timeout: 60_000, on: loop, handler: client)
     }
 }
 

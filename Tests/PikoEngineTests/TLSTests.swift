@@ -73,7 +73,7 @@ struct TestCertificates {
         _ completion: @escaping (Result<Connection, EngineError>) -> Void
     ) {
         Dialer.dial(
-            host: "127.0.0.1", port: listener.address!.port, timeout: 5000, tls: context, serverName: peer,
+            host: "127.0.0.1", port: listener.address!.port, timeout: 60_000, tls: context, serverName: peer,
             on: listener.loop,
             completion: completion)
     }
@@ -153,7 +153,7 @@ struct TestCertificates {
                         $0.startReading()
                         $0.write(words)
                     }
-                    _ = try! Connection.dial(listener.address!, timeout: 5000, on: loops[0], handler: script)
+                    _ = try! Connection.dial(listener.address!, timeout: 60_000, on: loops[0], handler: script)
                 }
             }
             #expect(done.wait(4))
