@@ -3,11 +3,13 @@
 # agents show statuses and disconnects; real ones show that they keep running.
 
 import json
+import math
 import signal
 import time
 
 import pytest
 
+from harness.durations import timed
 from harness.tokens import SECRET, bearer, endpoints, soon, token
 from harness.usage import eventually
 from peer.agent import FakeAgent
@@ -108,13 +110,15 @@ def test_leeway_puts_the_disconnect_off_and_a_flag_turns_it_off(bare):
     assert refusal(never, bearer(token(exp=end))) == (401, "expired token")
 
 
-def test_a_token_file_is_read_again_on_every_dial(bare, service, tmp_path):
+@timed(4)
+def test_a_token_file_is_read_again_on_every_dial(bare, service, tmp_path, limit):
     """The token expires and its replacement comes late: the agent gets 401 for a while and keeps running."""
     node = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s")
     file = tmp_path / "token"
     file.write_text(f"\n  {token(exp=soon(4))} \n")
-    agent = bare.agent("http", node, "web", service.addr, "--connect.token-file", file)
-    agent.wait_line(lambda line: "expired token" in line.get("error", ""), 15)
+    # After a slow start, the first dial already gets the 401.
+    agent = bare.agent("http", node, "web", service.addr, "--connect.token-file", file, wait=math.isfinite(limit))
+    agent.wait_line(lambda line: "expired token" in line.get("error", ""))
     assert agent.running
     file.unlink()
     agent.wait_line(lambda line: "connect.token_file: expected a readable file" in line.get("error", ""), 20)

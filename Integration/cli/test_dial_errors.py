@@ -9,6 +9,7 @@ import pytest
 from harness.blackhole import drop_packets
 from harness.piko import ROOT, binary
 from harness.ports import free_port
+from harness.process import PikoProcess
 from harness.terminal import ForegroundJob
 from harness.tokens import token
 from peer.service import Service
@@ -22,12 +23,14 @@ def test_the_manual_has_the_words_of_libuv_and_openssl(piko, authority):
     listed = re.findall(r"^\| `(.+?)` \|", page[page.index("## Errors of dials") : page.index("## Admin API")], re.MULTILINE)
     patterns = [re.sub(r"\b(ADDRESS|KEY|PATH)\b", ".+", re.escape(text)) for text in listed]
 
-    def check(words, *command):
-        log = piko.run(*command).log
+    def check(words, log):
         assert any(words in text and re.search(pattern, log) for text, pattern in zip(listed, patterns, strict=True)), log
 
     def dial(words, url, *flags):
-        check(words, "agent", "tcp", "db", "1", "--connect.url", url, "--connect.timeout", "1s", *flags)
+        agent = piko.start(PikoProcess, "agent", ["agent", "tcp", "db", "1", "--connect.url", url, *flags])
+        agent.wait_line(lambda line: words in line.get("error", ""))
+        check(words, agent.log)
+        agent.stop()
 
     dial("connection refused", f"http://127.0.0.1:{free_port()}")
     with SecureService(authority.server_context(authority.identity(names="DNS:other.test"))) as other:
@@ -37,7 +40,7 @@ def test_the_manual_has_the_words_of_libuv_and_openssl(piko, authority):
     with SecureService(authority.server_context(authority.identity())) as untrusted:
         dial("unable to get local issuer", f"https://localhost:{untrusted.port}")
     with Service() as taken:
-        check("address already in use", "forward", "tcp", taken.addr, "db")
+        check("address already in use", piko.run("forward", "tcp", taken.addr, "db").log)
 
 
 def test_a_terminal_shows_what_a_command_waits_for(piko, tmp_path):

@@ -73,7 +73,7 @@ def test_sighup_changes_log_levels_and_the_access_log(piko, told, server, servic
     node = server("log: {level: info}\n")
     piko.agent("http", node, "web", service.addr)
     fetch(node.proxy, "web", "/one")
-    eventually(lambda: len(access_lines(node)) == 1, 5)
+    eventually(lambda: len(access_lines(node)) == 1)
     line = told.reload("proxy:\n  access_log:\n    disable: true\n")
     assert line["applied"] == "proxy.access_log.disable"
     fetch(node.proxy, "web", "/two")
@@ -88,7 +88,7 @@ def test_sighup_changes_log_levels_and_the_access_log(piko, told, server, servic
         "proxy.access_log.response_headers.block_list",
     }
     fetch(node.proxy, "web", "/three")
-    eventually(lambda: len(access_lines(node)) == 2, 5)
+    eventually(lambda: len(access_lines(node)) == 2)
     last = access_lines(node)[-1]["request"]
     assert last["path"] == "/three" and "Content-Length" not in last["response_headers"]
     told.reload("log: {level: info}\nproxy: {access_log: {level: debug}}\n")

@@ -14,7 +14,7 @@ import pytest
 from harness.durations import timed
 from harness.piko import binary, listening
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import Client, fetch
 from peer.service import Service
 from peer.wire import Wire, connect
@@ -219,7 +219,7 @@ def test_ctrl_c_ends_a_forward_within_two_seconds(piko, terminal, limit):
         eventually(lambda: listening(port))
         with Wire(connect(port)) as wire:
             wire.send(b"open")
-            service.accepted.get(timeout=5)
+            service.accepted.get(timeout=PATIENCE)
             code, seconds = forward.stop()
             assert code == 0 and seconds < limit
         forward.shows(r"stopped at once: cut 1 request or connection")

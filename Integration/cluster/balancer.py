@@ -12,7 +12,7 @@ import time
 
 from harness.ports import free_port
 from harness.process import Process
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 
 CONFIG = """
 global
@@ -109,7 +109,7 @@ class Balancer(Process):
 
     def ask(self, command):
         with socket.socket(socket.AF_UNIX) as sock:
-            sock.settimeout(5)
+            sock.settimeout(PATIENCE)
             sock.connect(self.socket)
             sock.sendall(command.encode() + b"\n")
             data = b""

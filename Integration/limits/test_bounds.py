@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from harness.usage import cpu, descriptors, eventually
+from harness.usage import PATIENCE, cpu, descriptors, eventually
 from peer import http1
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -138,13 +138,14 @@ def served(node):
 
 
 def test_connections_refused_for_lack_of_file_descriptors_get_a_response(piko):
-    node = piko.server(descriptor_limit=LIMIT)
+    # No timeout may free a descriptor for a connection that waits in the backlog.
+    node = piko.server("--proxy.http.read-header-timeout", "10m", descriptor_limit=LIMIT)
     held = tie_up(node.proxy, LIMIT + 40)
     ended = []
 
     def watch(wire):
         try:
-            wire.settimeout(8)
+            wire.settimeout(PATIENCE)
             wire.send(b"GET / HTTP/1.1\r\nHost: nobody.x\r\n\r\n")
             head = wire.read_until(b"\r\n\r\n")
             ended.append("refused" if b" 503 " in head else "answered")
@@ -155,7 +156,7 @@ def test_connections_refused_for_lack_of_file_descriptors_get_a_response(piko):
 
     threads = [threading.Thread(target=watch, args=(wire,), daemon=True) for wire in held]
     [thread.start() for thread in threads]
-    [thread.join(12) for thread in threads]
+    [thread.join(2 * PATIENCE) for thread in threads]
     assert len(ended) == len(held) and "silence" not in ended, ended
     for wire in held:
         wire.close()

@@ -9,7 +9,7 @@ import pytest
 
 from harness.piko import listening
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import yamux
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -47,7 +47,7 @@ def test_an_agent_that_never_reads_its_answers_is_disconnected_and_counted(piko)
     node = piko.server()
     ws = dial_tunnel(node.upstream, "bad")
     flood = yamux.encode(PING, SYN, 0, 1) * 5_000
-    ws.wire.settimeout(5)
+    ws.wire.settimeout(PATIENCE)
     with pytest.raises(OSError):
         for _ in range(4_000):
             ws.send(flood)

@@ -64,13 +64,13 @@ def test_connections_per_address_are_limited_and_released(piko, service):
     assert fetch(node.proxy, "web", source="127.0.0.6").status == 200
     node.counts('piko_proxy_connections_refused_total{limit="connections_per_ip"}')
     held.pop().close()
-    eventually(lambda: served(node, "127.0.0.5"), 5)
+    eventually(lambda: served(node, "127.0.0.5"))
     # TCP connections count as well, until they end.
-    clients = [eventually(lambda: tcp_served(forward.addr), 10) for _ in range(3)]
+    clients = [eventually(lambda: tcp_served(forward.addr)) for _ in range(3)]
     assert refused(node).status == 429
     for client in [*clients, *held]:
         client.close()
-    eventually(lambda: served(node, "127.0.0.1"), 5)
+    eventually(lambda: served(node, "127.0.0.1"))
 
 
 def served(node, source):

@@ -11,7 +11,7 @@ import time
 import pytest
 
 from harness.durations import timed
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -25,7 +25,7 @@ ORIGINAL = [("User-Agent", "Go-http-client/1.1")]
 
 def connects(addr):
     try:
-        connect(addr, 2).close()
+        connect(addr, PATIENCE).close()
         return True
     except ConnectionError:  # refused; or reset, if the port closes at this moment
         return False
@@ -62,7 +62,7 @@ def gated(gate):
         conn.read_body(head)
         conn.service.requests.put(head.target)
         if head.target == b"/held":
-            gate.wait(20)
+            gate.wait(2 * PATIENCE)
         conn.reply(200, b"answer")
 
     return handler
@@ -85,7 +85,8 @@ def test_readiness_fails_at_once_and_the_ports_stay_open_for_a_second(piko, serv
             last = began
         assert closed_ports(node) - last > 0.9  # a second after the last new connection
         # The line is logged when the loops are told to close the ports.
-        eventually(lambda: not connects(node.proxy) and not connects(node.upstream), 5)
+        eventually(lambda: not connects(node.proxy) and not connects(node.upstream))
+        assert node.running  # an exit would close the ports, too
         gate.set()
     assert node.wait() == 0
 
@@ -413,5 +414,5 @@ def test_a_websocket_may_close_normally_within_the_grace_period(piko):
             peer.send(b"late")
             assert peer.recv() == b"late"
             peer.send_close()
-            assert served.wait(5) and peer.recv() is None
+            assert served.wait(PATIENCE) and peer.recv() is None
         assert node.wait() == 0

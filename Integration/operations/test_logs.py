@@ -6,6 +6,7 @@ import json
 import re
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -296,12 +297,14 @@ def test_the_path_of_the_service_url_is_prepended(piko, service, target, arrives
 def test_connections_to_the_service_are_probed_as_configured(piko, service, flags, most):
     node = piko.server()
     piko.agent("http", node, "web", service.addr, *flags)
+    start = time.monotonic()
     fetch(node.proxy, "web")
     lines = subprocess.run(
         ["ss", "-tnoH", "state", "established", "dst", service.addr], capture_output=True, text=True, check=True
     ).stdout
     seconds = [float(found) for found in re.findall(r"timer:\(keepalive,([0-9.]+)sec", lines)]
-    assert seconds and most - 3 < max(seconds) <= most, lines
+    elapsed = time.monotonic() - start
+    assert seconds and most - elapsed - 2 < max(seconds) <= most, lines
 
 
 def test_agent_start_serves_listeners_of_both_kinds(piko, service, tmp_path):

@@ -11,7 +11,7 @@ import time
 import pytest
 
 from harness.durations import timed
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.client import Client, fetch
 from peer.server import FakeServer
@@ -67,7 +67,7 @@ def test_a_forward_finishes_what_runs_and_exits_with_0(piko):
         forward = piko.forward(node, "db")
         with Wire(connect(forward.addr)) as wire:
             wire.send(b"some")
-            service.accepted.get(timeout=5)
+            service.accepted.get(timeout=PATIENCE)
             stop(forward)
             wire.send(b" more")
             wire.shut()

@@ -91,7 +91,7 @@ def test_ctrl_c_leaves_no_process_and_no_file(demo):
     assert len(children) == 2
     demo.child.terminate()  # impatient people and `timeout` send two signals
     assert demo.press_ctrl_c() == 0
-    eventually(lambda: not any(os.path.exists(f"/proc/{pid}") for pid in children), 5.0, "the end of every process")
+    eventually(lambda: not any(os.path.exists(f"/proc/{pid}") for pid in children), what="the end of every process")
     assert os.listdir(demo.directory) == []
 
 

@@ -5,11 +5,12 @@ import threading
 import time
 
 import pytest
+from harness.durations import timed
 from harness.load import Load
 from harness.piko import Piko
 from harness.process import PikoProcess
 from harness.tokens import SECRET, token
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.client import fetch
 from peer.service import Connection, Service, reply
@@ -38,13 +39,15 @@ def test_requests_wait_for_an_agent_that_restarts(piko: Piko, service: Service) 
     assert answers == [200] * 6
 
 
-def test_a_request_does_not_wait_forever(piko: Piko, service: Service) -> None:
+@timed(5)
+def test_a_request_does_not_wait_forever(piko: Piko, service: Service, limit: float) -> None:
     server = piko.server()
-    piko.agent("http", server, "shop", service.addr).stop()
+    agent = piko.agent("http", server, "shop", service.addr)
     begin = time.monotonic()
+    agent.stop()
     assert fetch(server.proxy, "shop", timeout=30).status == 502
     assert 5 < time.monotonic() - begin
-    assert fetch(server.proxy, "shop", timeout=5).status == 502
+    assert fetch(server.proxy, "shop", timeout=min(limit, PATIENCE)).status == 502
 
 
 @pytest.mark.require("ipv6")
@@ -62,7 +65,7 @@ def test_an_agent_finds_the_second_node_behind_a_name_with_two_addresses(piko: P
 @pytest.mark.usefixtures("own_tokens")
 def test_a_request_that_waits_goes_to_an_agent_with_another_token(piko: Piko) -> None:
     piko.tokens = None
-    node = piko.server("--upstream.auth.hmac-secret-key", SECRET)
+    node = piko.server("--upstream.auth.hmac-secret-key", SECRET, "--proxy.queue-timeout", "10m")
 
     def agent(name: str, service: Service) -> PikoProcess:
         flags = ["--connect.token", token({"sub": name})]
@@ -73,11 +76,11 @@ def test_a_request_that_waits_goes_to_an_agent_with_another_token(piko: Piko) ->
         assert fetch(node.proxy, "shop").body == b"ann"
         first.stop()
         answers: list[bytes] = []
-        client = threading.Thread(target=lambda: answers.append(fetch(node.proxy, "shop", timeout=15).body))
+        client = threading.Thread(target=lambda: answers.append(fetch(node.proxy, "shop", timeout=2 * PATIENCE).body))
         client.start()
         eventually(lambda: node.metric("piko_proxy_requests_in_flight") == 1)
         agent("bob", bobs)
-        client.join(5)
+        client.join(PATIENCE)
         assert answers == [b"bob"]
 
 

@@ -8,9 +8,10 @@ import signal
 import time
 
 import pytest
+from harness.durations import timed
 from harness.ports import free_port
 from harness.tokens import SECRET, bearer, token
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.service import Service, echo, reply
@@ -220,7 +221,8 @@ def test_a_service_that_was_never_up_gets_its_502_at_once(piko):
 
 
 @pytest.mark.parametrize("timeout", ["0", "1s"])
-def test_after_the_queue_timeout_clients_get_the_real_cause(piko, timeout):
+@timed(8)
+def test_after_the_queue_timeout_clients_get_the_real_cause(piko, timeout, limit):
     nodes = pair(piko, "--proxy.queue-timeout", timeout)
     with Service(reply(headers=[("Connection", "close")]), port=free_port()) as service:
         serve(piko, nodes, "http", service.addr)
@@ -228,7 +230,7 @@ def test_after_the_queue_timeout_clients_get_the_real_cause(piko, timeout):
 
     def has_cause(node):
         """The first request's own timeout can end just before the node stops expecting the restart."""
-        response = fetch(node.proxy, "shop", timeout=8)
+        response = fetch(node.proxy, "shop", timeout=min(limit, PATIENCE))
         assert response.status == 502
         return REFUSED in response.body
 

@@ -8,8 +8,9 @@ import threading
 
 import pytest
 
+from harness.durations import timed
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.agent import FakeAgent
 from peer.client import Client, fetch
 from peer.service import Service, reply
@@ -77,11 +78,12 @@ def test_an_agent_that_stops_is_not_chosen_again_and_nothing_fails(pair):
     assert pair.ask(10) == {b"1": 10}
 
 
-def test_an_agent_that_is_killed_is_not_chosen_again(pair):
+@timed(3)
+def test_an_agent_that_is_killed_is_not_chosen_again(pair, limit):
     pair.agents[0].signal(signal.SIGKILL)
     pair.agents[0].checked = True
     pair.agents[0].wait()
-    eventually(lambda: pair.node.listeners("web") == 1, 3)
+    eventually(lambda: pair.node.listeners("web") == 1, min(limit, PATIENCE))
     assert pair.ask(10) == {b"1": 10}
 
 

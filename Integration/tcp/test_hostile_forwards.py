@@ -4,7 +4,7 @@
 
 import pytest
 
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.server import FakeServer
 from peer.service import Service
 from peer.websocket import BINARY, CLOSE, PING, PONG, TEXT, WebSocket
@@ -65,12 +65,12 @@ def dial(node):
 )
 def test_a_forward_that_sends_invalid_websocket_data_closes_only_its_connection(node, echoing, bytes):
     with dial(node) as ws:
-        echoing.accepted.get(timeout=5)
+        echoing.accepted.get(timeout=PATIENCE)
         ws.send_raw(bytes)
         ws.wire.shut()
         ws.wire.settimeout(10)
         ws.wire.read_to_end()
-    echoing.ended.get(timeout=5)
+    echoing.ended.get(timeout=PATIENCE)
     node.counts("piko_proxy_protocol_errors_total")
 
 
@@ -93,7 +93,7 @@ def test_a_close_frame_is_answered_and_closes_the_service_connection(node, echoi
         ws.send(b"x")
         assert ws.recv() == b"x"
         ws.send_frame(CLOSE, b"\x03\xe8")
-        echoing.ended.get(timeout=5)
+        echoing.ended.get(timeout=PATIENCE)
         assert ws.read_frame()[0] == CLOSE
 
 

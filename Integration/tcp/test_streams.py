@@ -10,8 +10,9 @@ import signal
 import time
 
 import pytest
+from harness.durations import timed
 from harness.tokens import SECRET, token
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.link import Link
 from peer.service import Connection, Service
@@ -283,7 +284,8 @@ def send_early(forward, agent, message):
 
 @RELAYED
 @pytest.mark.parametrize("nodes", [1, 2])
-def test_the_first_bytes_reach_the_service_before_the_forward_has_its_answer(piko, database, nodes):
+@timed(2)
+def test_the_first_bytes_reach_the_service_before_the_forward_has_its_answer(piko, database, nodes, limit):
     node = serve(piko, database, nodes=nodes)
     agent = piko.processes[-1]
     with Link(node.proxy) as link:
@@ -294,7 +296,7 @@ def test_the_first_bytes_reach_the_service_before_the_forward_has_its_answer(pik
         # The answer never arrives, so the forward continues the session on another connection.
         link.forget(upstream=False)
         with send_early(forward, agent, b"once") as client:
-            assert database.requests.get(timeout=2) == b"once"
+            assert database.requests.get(timeout=min(limit, PATIENCE)) == b"once"
             link.drop()
             client.send(b" only")
             client.shut()
@@ -303,7 +305,8 @@ def test_the_first_bytes_reach_the_service_before_the_forward_has_its_answer(pik
 
 
 @RELAYED
-def test_a_forward_that_is_killed_before_its_answer_resets_the_client(piko, database):
+@timed(2)
+def test_a_forward_that_is_killed_before_its_answer_resets_the_client(piko, database, limit):
     node = serve(piko, database)
     agent = piko.processes[-1]
     with Link(node.proxy) as link:
@@ -312,14 +315,15 @@ def test_a_forward_that_is_killed_before_its_answer_resets_the_client(piko, data
 
         link.forget(upstream=False)
         with send_early(forward, agent, b"half") as client:
-            assert database.requests.get(timeout=2) == b"half"
+            assert database.requests.get(timeout=min(limit, PATIENCE)) == b"half"
             forward.kill()
             forward.checked = True
             assert client.ends() == "reset"
 
 
 @RELAYED
-def test_the_first_bytes_are_not_repeated_after_the_agent_has_lost_their_session(piko):
+@timed(2)
+def test_the_first_bytes_are_not_repeated_after_the_agent_has_lost_their_session(piko, limit):
     received = queue.Queue()
 
     def reset_after_the_second(conn):
@@ -335,7 +339,7 @@ def test_the_first_bytes_are_not_repeated_after_the_agent_has_lost_their_session
 
             link.forget(upstream=False)
             with send_early(forward, agent, b"once") as client:
-                assert received.get(timeout=2) == b"once"
+                assert received.get(timeout=min(limit, PATIENCE)) == b"once"
                 eventually(lambda: not service.live)
                 link.drop()
                 assert client.ends() == "reset" and service.count == 2

@@ -13,7 +13,7 @@ from harness.durations import timed
 from harness.piko import Piko, listening
 from harness.ports import free_port
 from harness.process import PikoProcess
-from harness.usage import cpu, descriptors, dialled, eventually
+from harness.usage import PATIENCE, cpu, descriptors, dialled, eventually
 from peer.service import Service
 from peer.wire import Wire, connect
 
@@ -144,7 +144,7 @@ def test_a_close_is_passed_on_both_ways(path):
     wire.send(b"a")
     assert wire.read_exact(1) == b"a"
     wire.close()
-    path.service.ended.get(timeout=5)
+    path.service.ended.get(timeout=PATIENCE)
     path.serve(lambda conn: conn.close())
     with path.wire() as wire:
         assert wire.read_to_end() == b""

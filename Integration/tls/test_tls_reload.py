@@ -25,7 +25,7 @@ from support.tls_nodes import ENDS, knows, ours, page, switch  # noqa: F401
 def shown(addr, context):
     """Returns the serial number of the certificate that a port currently presents."""
     host, port = addr.split(":")
-    with socket.create_connection((host, int(port)), 5) as sock:
+    with socket.create_connection((host, int(port)), PATIENCE) as sock:
         with context.wrap_socket(sock, server_hostname=host) as wrapped:
             return wrapped.getpeercert()["serialNumber"].lstrip("0")
 
@@ -240,7 +240,7 @@ def break_each_way(process, path, key, holds):
     for count, content in enumerate(("", garbage, None), 1):
         path.write_text(content) if content is not None else path.unlink()
         process.signal(signal.SIGHUP)
-        eventually(lambda: len(refusals()) == count, 5, f"refused: {content!r}")
+        eventually(lambda: len(refusals()) == count, what=f"refused: {content!r}")
         line = refusals()[-1]
         assert (
             line["level"] == "error"

@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from harness.usage import PATIENCE
 from peer.client import Client
 from peer.http1 import Malformed, chunked
 from peer.service import Service, reply, script
@@ -37,7 +38,7 @@ def test_an_ambiguous_response_is_a_502(web, name):
     with web.client() as client:
         message = client.request(web.endpoint).response()
         assert message.status == 502 and "error" in json.loads(message.body), message.head.raw
-        web.service.ended.get(timeout=5)  # the service connection is closed
+        web.service.ended.get(timeout=PATIENCE)  # the service connection is closed
         web.serve(reply())
         assert client.request(web.endpoint).response().body == b"hello"
 
@@ -112,7 +113,7 @@ def test_an_unsolicited_response_closes_the_service_connection(http):
         gate.set()
         # Connections that earlier tests left open may end at the same time.
         connection = used.get()
-        while http.service.ended.get(timeout=5) is not connection:
+        while http.service.ended.get(timeout=PATIENCE) is not connection:
             pass
 
 
@@ -131,4 +132,4 @@ def test_an_endless_series_of_interim_responses_is_cut_off(piko, kind):
                 assert client.response().status in (502, 504)
             except (Ended, Malformed):
                 pass
-        service.ended.get(timeout=5)
+        service.ended.get(timeout=PATIENCE)

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.piko import Piko
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import Client
 from peer.http2_frames import (
     DATA,
@@ -257,4 +257,4 @@ def test_an_agent_that_stops_leaves_a_node_time_to_pass_on_the_response(piko):
         time.sleep(1)  # the client of the node is slow
         assert not stream.broken and agent.running
         stream.close()
-        assert agent.wait(5) == 0
+        assert agent.wait(PATIENCE) == 0

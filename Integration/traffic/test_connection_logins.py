@@ -103,7 +103,7 @@ def test_the_connection_to_the_service_ends_with_the_clients(http):
     user = User(http.node, "web", "anna").hello().finish()
     (conn,) = [conn for conn in http.service.live if getattr(conn, "user", None)]
     user.client.close()
-    eventually(lambda: conn not in http.service.live, 5, "the end of the connection to the service")
+    eventually(lambda: conn not in http.service.live, what="the end of the connection to the service")
 
 
 def test_the_clients_connection_ends_with_that_to_the_service(http):

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import pathlib
+import queue
 import signal
 import subprocess
 import threading
@@ -23,7 +24,7 @@ import grpc  # noqa: E402
 
 from cluster.scene import Scene
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import fetch
 from peer.http2 import HTTP2Service
 from peer.service import Service, echo, reply, script
@@ -216,6 +217,7 @@ class Calls(grpc.GenericRpcHandler):
 
     def __init__(self):
         self.cancelled = threading.Event()
+        self.deadlines = queue.Queue()
 
     def service(self, details):
         name = details.method.rsplit("/", 1)[1]
@@ -244,7 +246,8 @@ class Calls(grpc.GenericRpcHandler):
 
     def wait(self, request, context):
         context.add_callback(self.cancelled.set)
-        self.cancelled.wait(20)
+        self.deadlines.put(context.time_remaining())
+        self.cancelled.wait(2 * PATIENCE)
         return b""
 
 
@@ -409,10 +412,18 @@ def test_grpc_errors_deadlines_and_cancellation_arrive(channel, calls):
     with pytest.raises(grpc.RpcError) as error:
         channel.unary_unary("/test/missing")(b"")
     assert error.value.code() == grpc.StatusCode.UNIMPLEMENTED
+
+    # A short deadline can pass before the call reaches the service, so this one is far away.
+    call = channel.unary_unary("/test/wait").future(b"", timeout=600)
+    assert 400 < calls.deadlines.get(timeout=PATIENCE) < 700
+    call.cancel()
+    assert calls.cancelled.wait(PATIENCE)
+
+    calls.cancelled.clear()
     with pytest.raises(grpc.RpcError) as error:
         channel.unary_unary("/test/wait")(b"", timeout=0.3)
     assert error.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
-    assert calls.cancelled.wait(10)
+    assert calls.deadlines.empty() or calls.cancelled.wait(PATIENCE)
 
 
 def test_an_http1_client_reaches_an_http2_service(piko, node, calls):

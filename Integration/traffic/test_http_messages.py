@@ -326,6 +326,7 @@ def test_a_service_that_only_half_closes_after_its_answer(web):
 @pytest.mark.parametrize("who", ["node", "node to an agent", "agent", "admin"])
 def test_generated_responses_have_a_date(piko, who):
     node = piko.server()
+    before = time.time()
     if who == "node":
         answer = fetch(node.proxy, "nobody")
     elif who == "node to an agent":
@@ -337,4 +338,4 @@ def test_generated_responses_have_a_date(piko, who):
         answer = fetch(node.proxy, "web")
         assert answer.status == 502
     said = email.utils.parsedate_to_datetime(answer.get("date").decode())
-    assert abs(said.timestamp() - time.time()) < 3 and answer.get("date").endswith(b" GMT")
+    assert before - 3 < said.timestamp() < time.time() + 3 and answer.get("date").endswith(b" GMT")

@@ -8,7 +8,8 @@ import time
 
 import pytest
 
-from harness.usage import eventually
+from harness.durations import timed
+from harness.usage import PATIENCE, eventually
 from peer import http1
 from peer.client import Client, fetch
 from peer.service import Service
@@ -135,10 +136,11 @@ def test_an_upload_may_take_longer_than_the_timeout(piko, service):
         assert client.response().body == b"x" * 10
 
 
-def test_a_head_that_does_not_end_is_given_up(piko):
+@timed(8)  # less than the default timeout
+def test_a_head_that_does_not_end_is_given_up(piko, limit):
     node = piko.server("--proxy.http.read-header-timeout", TIMEOUT)
     with Client(node.proxy) as client:
-        client.wire.settimeout(8)  # less than the default timeout
+        client.wire.settimeout(min(limit, PATIENCE))
         client.send(b"GET / HTTP/1.1\r\nHost: a")
         assert client.wire.read_to_end().startswith(b"HTTP/1.1 408 ")
 

@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+from harness.usage import PATIENCE
 from peer import http1
 from peer.service import reply
 from peer.websocket import BINARY, CLOSE, PING, TEXT, WebSocket, accept_key
@@ -85,7 +86,7 @@ def test_the_service_ends_an_upgraded_connection(web):
 def test_the_client_ends_an_upgraded_connection(web):
     with ask(web.serve(upgraded())) as client:
         client.head()
-    web.service.ended.get(timeout=5)
+    web.service.ended.get(timeout=PATIENCE)
 
 
 def test_a_refused_upgrade_is_an_ordinary_answer(web):

@@ -12,7 +12,7 @@ import pytest
 from harness.durations import timed
 from harness.ports import free_port
 from harness.process import PikoProcess
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
 from peer.cluster import FakeCluster
@@ -380,7 +380,8 @@ def test_a_busy_tunnel_is_not_pinged(piko):
 
 
 @KINDS
-def test_an_agent_with_several_tunnels_finishes_its_requests_and_exits_with_0(piko, held, kind):
+@timed(5)
+def test_an_agent_with_several_tunnels_finishes_its_requests_and_exits_with_0(piko, held, kind, limit):
     with FakeCluster("a", "b") as cluster:
         agent = piko.agent(kind, cluster.url, "web", held.addr)
         sessions = [cluster.tunnel("a"), cluster.tunnel("b")]
@@ -394,7 +395,7 @@ def test_an_agent_with_several_tunnels_finishes_its_requests_and_exits_with_0(pi
         assert agent.running
         held.gate.set()
         assert [result() for result in running] == [b"finished"] * 2
-        assert agent.wait(5) == 0
+        assert agent.wait(min(limit, PATIENCE)) == 0
 
 
 @pytest.mark.slow

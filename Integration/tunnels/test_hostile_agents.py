@@ -9,7 +9,7 @@ from collections import namedtuple
 
 import pytest
 
-from harness.usage import allocated, cpu, eventually, sockets
+from harness.usage import PATIENCE, allocated, cpu, eventually, sockets
 from peer import yamux
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -400,9 +400,9 @@ def test_an_agent_that_never_reads_does_not_affect_others(arena):
     long_timeout = [("User-Agent", "piko/1"), ("x-piko-lost-timeout", "600000")]
     ws = dial_tunnel(arena.node.upstream, "bad", long_timeout)
     before = allocated(arena.node.pid)
-    clients = [Client(arena.node.proxy, 3).request("bad", method="POST", body=b"b" * 100_000) for _ in range(50)]
+    clients = [Client(arena.node.proxy, PATIENCE).request("bad", method="POST", body=b"b" * 100_000) for _ in range(50)]
     flood = yamux.encode(PING, SYN, 0, 1) * 50_000
-    ws.wire.settimeout(5)
+    ws.wire.settimeout(PATIENCE)
     try:
         for _ in range(170):
             ws.send(flood)

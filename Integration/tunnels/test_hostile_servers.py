@@ -10,7 +10,7 @@ import time
 import pytest
 
 from harness.ports import free_port
-from harness.usage import allocated, cpu, descriptors, eventually
+from harness.usage import PATIENCE, allocated, cpu, descriptors, eventually
 from peer import yamux
 from peer.client import fetch
 from peer.server import FakeServer, ask
@@ -186,7 +186,7 @@ def test_a_server_that_never_reads_its_answers_is_disconnected_and_counted(piko,
         agent = Counting(piko, server.url, service)
         ws = tunnels.get(timeout=10)
         flood = yamux.encode(PING, SYN, 0, 1) * 5_000
-        ws.wire.settimeout(5)
+        ws.wire.settimeout(PATIENCE)
         with pytest.raises(OSError):
             for _ in range(4_000):
                 ws.send(flood)

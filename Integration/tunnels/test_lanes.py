@@ -14,6 +14,7 @@ import threading
 import time
 
 import pytest
+from harness.durations import timed
 from harness.process import PikoProcess
 from harness.tokens import SECRET, bearer, endpoints, soon, token
 from harness.usage import eventually
@@ -314,7 +315,8 @@ def test_lanes_leave_room_for_another_agent_at_a_proxy_with_a_limit(piko):
             assert (node.metric(OPENED), node.metric(BROKEN)) == (6, 0)
 
 
-def test_lanes_yield_to_a_resumption_that_an_ingress_refuses(piko):
+@timed(4)
+def test_lanes_yield_to_a_resumption_that_an_ingress_refuses(piko, limit):
     node, release = piko.server(*QUICK), threading.Event()
     with Service(digest, record=False) as service, FarProxy(node) as proxy, concurrent.futures.ThreadPoolExecutor() as threads:
         far_agent(piko, proxy, node, "http", service)
@@ -324,7 +326,7 @@ def test_lanes_yield_to_a_resumption_that_an_ingress_refuses(piko):
             proxy.refuses_first_resumption = True
             proxy.tunnels[0].wake()
             node.wait_line(lambda line: line["msg"] == "upstream resumed")
-            eventually(lambda: node.metric(LANES) == 0, 4)
+            eventually(lambda: node.metric(LANES) == 0, min(limit, PATIENCE))
         finally:
             release.set()
         assert all(upload.result() for upload in uploads)

@@ -12,7 +12,7 @@ import threading
 
 import pytest
 
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1, yamux
 from peer.client import Client
 from peer.server import FakeServer
@@ -150,7 +150,7 @@ def test_our_server_serves_the_recorded_forward(piko):
             WebSocket(wire, client=True).read_frame()[0] == CLOSE
         )  # no half close here: when the service closes, the connection closes
         wire.close()
-        service.ended.get(timeout=5)
+        service.ended.get(timeout=PATIENCE)
 
 
 class RecordedServer:
@@ -246,5 +246,5 @@ def test_our_forward_dials_like_piko_0_9(piko):
         with Wire(connect(forward.addr)) as wire:
             wire.send(b"ping")
             assert wire.read_exact(4) == b"pong" and wire.read_to_end() == b""
-        head = heads.get(timeout=5)
+        head = heads.get(timeout=PATIENCE)
         assert head.start == b"GET /_piko/v1/tcp/db HTTP/1.1" and head.get("authorization") == b"Bearer t"

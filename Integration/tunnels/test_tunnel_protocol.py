@@ -8,8 +8,9 @@ import threading
 
 import pytest
 
+from harness.durations import timed
 from harness.ports import free_port
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer import http1, yamux
 from peer.agent import FakeAgent, dial_tunnel
 from peer.client import Client, fetch
@@ -145,11 +146,12 @@ def test_a_websocket_close_from_the_agent_is_answered_and_ends_the_tunnel(node):
 
 
 @pytest.mark.parametrize("how", ["close", "reset"])
-def test_an_agent_that_is_gone_is_not_chosen_again(node, how):
+@timed(3)
+def test_an_agent_that_is_gone_is_not_chosen_again(node, how, limit):
     agent = FakeAgent(node.upstream, "web", reply())
     served(node, "web")
     agent.ws.wire.reset() if how == "reset" else agent.close()
-    eventually(lambda: node.listeners("web") == 0, 3)
+    eventually(lambda: node.listeners("web") == 0, min(limit, PATIENCE))
 
 
 @pytest.mark.plain("to TLS every end of a killed process is a truncation")
