@@ -287,7 +287,6 @@ static size_t ignore_bytes(void *ctx, cuv_stream *stream, const uint8_t *bytes, 
 static cuv_stream *stream_of_socket(int fd) {
     cuv_tcp *tcp = cuv_tcp_new(loop, fd, NULL, NULL, &(int){0});
     CHECK(tcp);
-    cuv_stream_mark_open(&tcp->stream);
     return &tcp->stream;
 }
 

@@ -56,7 +56,6 @@ fake *fake_new(cuv_loop *loop) {
     fake *f = calloc(1, sizeof *f);
     f->written = malloc(FAKE_ROOM);
     cuv_stream_init(&f->stream, loop, &ops, &ears_owner, &f->heard);
-    cuv_stream_mark_open(&f->stream);
     cuv_loop_tally(loop)->streams++;
     return f;
 }

@@ -131,7 +131,6 @@ static const cuv_stream_ops tap_ops = {
 tap *tap_new(cuv_loop *loop) {
     tap *t = calloc(1, sizeof *t);
     cuv_stream_init(&t->base, loop, &tap_ops, NULL, NULL);
-    cuv_stream_mark_open(&t->base);
     return t;
 }
 
@@ -286,7 +285,6 @@ static const cuv_stream_ops pipe_ops = {
 static pipe_end *pipe_end_new(cuv_loop *loop, uint32_t delay_ms, size_t capacity) {
     pipe_end *end = calloc(1, sizeof *end);
     cuv_stream_init(&end->base, loop, &pipe_ops, NULL, NULL);
-    cuv_stream_mark_open(&end->base);
     end->timer = cuv_timer_new(loop, pipe_fire, end);
     end->delay_ms = delay_ms;
     end->capacity = capacity;
@@ -306,7 +304,6 @@ static cuv_stream *tcp_of(cuv_loop *loop, int fd) {
     cuv_tcp *tcp = cuv_tcp_new(loop, fd, NULL, NULL, &error);
     CHECK(tcp);
     cuv_tcp_set_options(fd);
-    cuv_stream_mark_open(&tcp->stream);
     return &tcp->stream;
 }
 

@@ -106,7 +106,6 @@ static void hand_over(cuv_listener *listener, int fd) {
         refuse(listener, fd);
         return;
     }
-    cuv_stream_mark_open(&tcp->stream);
     listener->on_accept(listener->ctx, listener, &tcp->stream);
     if (!tcp->stream.owner) cuv_stream_close(&tcp->stream);
 }

@@ -313,7 +313,6 @@ cuv_stream *cuv_stdio_stream(cuv_loop *loop, cuv_on_stdio_end on_end, void *ctx,
     s->read_file.run = on_read_file;
     s->stop.run = on_loop_stop;
     cuv_list_add(&loop->at_stop, &s->stop.link);
-    cuv_stream_mark_open(&s->base);
     // The first input is read ahead, so that it reaches a service that ends its output at once.
     start_reading(&s->base);
     return &s->base;

@@ -37,7 +37,6 @@ cuv_stream *cuv_unix_stream(cuv_loop *loop, int fd, int *error) {
         close(fd);
         return NULL;
     }
-    cuv_stream_mark_open(&tcp->stream);
     return &tcp->stream;
 }
 

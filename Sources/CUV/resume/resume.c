@@ -759,7 +759,6 @@ cuv_stream *cuv_resume_new(
     resumable *r = cuv_object_take(loop, sizeof *r);
     if (!r) return NULL;
     cuv_stream_init(&r->base, loop, &resume_ops, owner, ctx);
-    cuv_stream_mark_open(&r->base);
     r->base.flags |= CUV_S_ACCOUNTED;
     r->events = events;
     r->events_ctx = events_ctx;

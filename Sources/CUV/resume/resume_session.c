@@ -328,7 +328,6 @@ cuv_stream *resume_session_new(cuv_stream *carrier) {
     resume_session *s = cuv_object_take(carrier->loop, sizeof *s);
     if (!s) return NULL;
     cuv_stream_init(&s->base, carrier->loop, &session_ops, NULL, NULL);
-    cuv_stream_mark_open(&s->base);
     s->base.account = cuv_stream_account(carrier);
 
     cw_resume_init(&s->end);

@@ -82,8 +82,7 @@ static cuv_stream *make_stream(cuv_loop *loop, int fd) {
     int error;
     cuv_tcp_set_options(fd);
     cuv_tcp *tcp = cuv_tcp_new(loop, fd, NULL, NULL, &error);
-    if (tcp) cuv_stream_mark_open(&tcp->stream);
-    else close_with_reset(fd);
+    if (!tcp) close_with_reset(fd);
     return tcp ? &tcp->stream : NULL;
 }
 

@@ -58,13 +58,12 @@ static stream_state *save_state(const cuv_stream *stream, const uint8_t *extra, 
     return state;
 }
 
-// Marks the stream as open and restores its state. Returns 0 or CUV_E_NO_MEMORY.
+// Restores the state of a stream. Returns 0 or CUV_E_NO_MEMORY.
 static int restore_state(cuv_stream *stream, const stream_state *state) {
     stream->flags |= state->flags;
     stream->kept_limit = state->kept_limit;
     stream->bytes_read = state->bytes_read;
     stream->bytes_written = state->bytes_written;
-    cuv_stream_mark_open(stream);
 
     if (state->count == 0) return 0;
     stream->kept = cuv_buf_take(stream->loop, state->count);
@@ -78,7 +77,7 @@ static int restore_state(cuv_stream *stream, const stream_state *state) {
 
 static int check_tcp_can_move(const cuv_stream *stream, const cuv_tcp *tcp) {
     if (stream->flags & (CUV_S_CLOSING | CUV_S_WRITE_BROKEN)) return CUV_E_CLOSED;
-    if (!(stream->flags & CUV_S_OPEN)) return UV_ENOTCONN;
+    if (tcp->connecting) return UV_ENOTCONN;
     return tcp->writing || tcp->queue.count > 0 || stream->queued > 0 ? UV_EBUSY : 0;
 }
 

@@ -415,7 +415,6 @@ static void handle_control_message(
     if (kind == OPEN && !client && !channel->is_node) {
         cuv_stream *stream = number != 0 && channel->client_count < MAX_CLIENTS ? add_client(channel, number) : NULL;
         if (!stream) return send_control_message(channel, number, END);
-        cuv_stream_mark_open(stream);
         if (first.count > 0) packet_forward(&client_of(stream)->end, first.bytes, first.count);
         channel->events->on_client(channel->ctx, stream);
     } else if (kind == ACCEPT && client && channel->is_node && !client->is_accepted) {

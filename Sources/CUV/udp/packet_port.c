@@ -225,7 +225,6 @@ static port_client *add_client(cuv_packet_port *port, const cuv_address *from) {
 
     cuv_stream *stream = packet_stream_new(port->loop, &client->end);
     if (stream) {
-        cuv_stream_mark_open(stream);
         packet_stream_buffer_until_read(stream, &port->waiting);
         port->events->on_client(port->ctx, stream, from, &to);
     } else {

@@ -252,6 +252,5 @@ cuv_stream *cuv_packet_dial(
     }
 
     service->is_open = true;
-    cuv_stream_mark_open(stream);
     return stream;
 }

@@ -420,7 +420,6 @@ void network_connect(network_link *link, cuv_stream *ends[2]) {
             .smoothed = round_trip, .shortest = round_trip, .sent_at = now, .acked_at = now, .limited_at = now};
         ends[side] = &both[side].base;
         cuv_stream_init(ends[side], loop, &ops, NULL, NULL);
-        cuv_stream_mark_open(ends[side]);
         if (link) cuv_list_add(&far_ends, &both[side].all);
     }
 }
