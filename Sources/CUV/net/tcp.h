@@ -88,8 +88,6 @@ void cuv_tcp_prepare_orphan(int fd);
 void cuv_tcp_limit_unsent(cuv_stream *stream, cuv_unsent_limit limit);
 /// Sends the corked bytes now. Does not call on_drain inside this call.
 void cuv_tcp_uncork(cuv_tcp *tcp);
-/// Fails the stream, resets the connection and closes the libuv handle.
-void cuv_tcp_fail(cuv_tcp *tcp, int error);
 
 // process.c
 /// Keeps the last share of descriptors free for moves between loops and for the admin port. If a descriptor for an

@@ -43,7 +43,7 @@ static void fail_if_peer_vanished(cuv_tcp *tcp, uint8_t min_retries) {
     uint64_t elapsed_ms = cuv_smaller(delivery.ack_ms, delivery.data_ms);
     if (elapsed_ms < VANISHED_MS) return cuv_timer_arm(tcp->timer, VANISHED_MS - elapsed_ms);
     if (delivery.retries < min_retries) return cuv_timer_arm(tcp->timer, RECHECK_MS);
-    cuv_tcp_fail(tcp, CUV_E_TIMEOUT);
+    cuv_stream_fail(&tcp->stream, CUV_E_TIMEOUT);
 }
 
 static void check_peer(void *tcp) { fail_if_peer_vanished(tcp, MIN_RETRIES); }

@@ -122,11 +122,6 @@ static void abort_now(cuv_stream *stream, int error) {
     cuv_stream_finish_soon(stream, error);
 }
 
-static void fail_stream(resume_session *s, int error) {
-    cuv_stream_break(&s->base, error);
-    abort_now(&s->base, error);
-}
-
 // Sending.
 
 static bool can_send(const resume_session *s) { return s->base.carrier && s->end.is_ready; }
@@ -134,7 +129,7 @@ static bool can_send(const resume_session *s) { return s->base.carrier && s->end
 // Sends the bytes that were written but not sent yet, until the carrier has queued `limit` bytes.
 static void send_unsent(resume_session *s, size_t limit) {
     while (can_send(s) && s->end.sent < s->end.written && cuv_stream_queued(s->base.carrier) < limit) {
-        if (move_inline_bytes_to_queue(s)) return fail_stream(s, CUV_E_NO_MEMORY);
+        if (move_inline_bytes_to_queue(s)) return cuv_stream_fail(&s->base, CUV_E_NO_MEMORY);
         size_t count = cuv_smaller(cw_resume_sendable(&s->end), CUV_QUEUE_HIGH);
         resume_send_buffered_data(s->base.carrier, &s->end, &s->kept, count, false);
     }
@@ -178,7 +173,7 @@ static int write_spans(cuv_stream *stream, const cuv_span *spans, int count, boo
     size_t total = cuv_spans_total(spans, count);
     int error = buffer_for_resend(s, spans, count, total);
     if (error) {
-        fail_stream(s, error);
+        cuv_stream_fail(&s->base, error);
         return error;
     }
 
@@ -236,7 +231,7 @@ static void on_carrier_drained(void *ctx, cuv_stream *carrier) {
 static void handle_frame(resume_session *s, const cw_resume_event *event) {
     switch (event->kind) {
     case CW_RESUME_DATA:
-        if (cuv_stream_deliver(&s->base, event->bytes, event->count)) fail_stream(s, CUV_E_NO_MEMORY);
+        if (cuv_stream_deliver(&s->base, event->bytes, event->count)) cuv_stream_fail(&s->base, CUV_E_NO_MEMORY);
         break;
     case CW_RESUME_ACK:
         drop_acknowledged(s, event->count);
@@ -244,7 +239,7 @@ static void handle_frame(resume_session *s, const cw_resume_event *event) {
         on_carrier_drained(s, s->base.carrier);
         break;
     case CW_RESUME_END: cuv_stream_deliver_end(&s->base); break;
-    case CW_RESUME_RESET: fail_stream(s, CUV_E_RESET); break;
+    case CW_RESUME_RESET: cuv_stream_fail(&s->base, CUV_E_RESET); break;
     case CW_RESUME_PING: send_ack(s); break;
     case CW_RESUME_DISCARD: callbacks_of(s)->on_discard(s->base.owner_ctx, (uint32_t)event->number); break;
     default: break;
@@ -257,7 +252,7 @@ static size_t on_carrier_read(void *ctx, cuv_stream *carrier, const uint8_t *byt
     for (size_t used = 0; used < count;) {
         cw_resume_event event;
         int part = cw_resume_read(&s->end, bytes + used, count - used, &event);
-        if (part < 0) fail_stream(s, CUV_E_PROTOCOL);
+        if (part < 0) cuv_stream_fail(&s->base, CUV_E_PROTOCOL);
         else handle_frame(s, &event);
         if (s->is_over || s->base.carrier != carrier) return count;
         used += (size_t)part;
@@ -273,7 +268,7 @@ static void on_carrier_error(void *ctx, cuv_stream *carrier, int error) {
     (void)carrier;
     resume_session *s = ctx;
     if (s->is_over) return;   // the carrier failed just before we closed it; on_carrier_closed follows
-    if (error == CUV_E_PROTOCOL) return fail_stream(s, error);
+    if (error == CUV_E_PROTOCOL) return cuv_stream_fail(&s->base, error);
 
     drop_carrier(s);
     s->base.queued = update_backpressure(s);

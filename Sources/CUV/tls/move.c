@@ -114,7 +114,7 @@ static cuv_stream *attach_tcp(cuv_loop *loop, cuv_moving *moving, const cuv_owne
     tcp->eof = moving->tcp->flags & CUV_S_ENDED;
     tcp->shut_done = moving->tcp->flags & CUV_S_SHUT;
     int failed = restore_state(&tcp->stream, moving->tcp);
-    if (failed < 0) cuv_tcp_fail(tcp, failed);
+    if (failed < 0) cuv_stream_fail(&tcp->stream, failed);
     return &tcp->stream;
 }
 

@@ -211,8 +211,7 @@ static void on_other_end_closed(packet_pipe_end *end, int error) {
     cuv_stream *base = &stream_of_end(end)->base;
     if (error == 0) drop_stale_packets(stream_of_end(end));
     if (error == 0) return (void)half_close(base);
-    cuv_stream_break(base, error);
-    abort_stream(base, error);
+    cuv_stream_fail(base, error);
 }
 
 static void free_stream(cuv_stream *base) {
