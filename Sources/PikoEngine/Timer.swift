@@ -18,9 +18,7 @@ public final class Timer {
             Unmanaged.passUnretained(self).toOpaque())
     }
 
-    deinit {
-        if let raw { cuv_timer_free(raw) }
-    }
+    deinit { cuv_timer_free(&raw) }
 
     /// Fires after `delay`, unless it is armed again or disarmed before. Zero: in the next loop turn.
     public func arm(_ delay: TimeAmount) {

@@ -27,7 +27,7 @@ static void release(void *ctx) {
     state *s = ctx;
     CHECK_EQUAL(s->answers, 1);
     s->is_released = true;
-    cuv_timer_free(s->timer);
+    cuv_timer_free(&s->timer);
 }
 
 // The lookup cannot finish before the loop is asked to stop, because that happens in the same loop turn.

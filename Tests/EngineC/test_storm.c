@@ -247,7 +247,7 @@ static void client_timeout(void *ctx) {
 static void client_closed(void *ctx, cuv_stream *stream, int status) {
     client *c = ctx;
     (void)stream, (void)status;
-    cuv_timer_free(c->timer);
+    cuv_timer_free(&c->timer);
     free(c);
     start_client();
     latch_down(&all_clients);

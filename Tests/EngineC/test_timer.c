@@ -23,7 +23,7 @@ static void on_fire(void *ctx) {
     order[count++] = which;
     fired_after[which] = cuv_loop_now_ms(loop) - armed_at;
     CHECK(!cuv_timer_is_armed(timers[which]));
-    if (which == 2) cuv_timer_free(timers[2]);
+    if (which == 2) cuv_timer_free(&timers[2]);
     latch_down(&done);
 }
 
@@ -46,9 +46,9 @@ static void arm(void *ctx) {
 
 static void end(void *ctx) {
     (void)ctx;
-    cuv_timer_free(timers[0]);
-    cuv_timer_free(timers[1]);
-    cuv_timer_free(timers[3]);
+    cuv_timer_free(&timers[0]);
+    cuv_timer_free(&timers[1]);
+    cuv_timer_free(&timers[3]);
 }
 
 static cuv_signal *watch;

@@ -249,8 +249,7 @@ static int pipe_shut(cuv_stream *stream) {
 static void pipe_end_now(pipe_end *end, int status) {
     if (end->over) return;
     end->over = true;
-    cuv_timer_free(end->timer);
-    end->timer = NULL;
+    cuv_timer_free(&end->timer);
     if (end->peer) end->peer->peer = NULL;
     cuv_stream_finish_soon(&end->base, status);
 }

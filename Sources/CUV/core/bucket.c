@@ -108,7 +108,7 @@ cuv_bucket *cuv_bucket_new(cuv_loop *loop) {
 
 void cuv_bucket_free(cuv_bucket *bucket) {
     CUV_ASSERT(cuv_list_is_empty(&bucket->queue));
-    cuv_timer_free(bucket->timer);
+    cuv_timer_free(&bucket->timer);
     cuv_object_give(bucket->loop, bucket, sizeof *bucket);
 }
 

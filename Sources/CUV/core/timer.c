@@ -62,8 +62,9 @@ static void on_closed(uv_handle_t *handle) {
     cuv_object_give(timer->loop, timer, sizeof *timer);
 }
 
-void cuv_timer_free(cuv_timer *timer) {
-    if (!timer) return;
-    timer->armed = false;
-    uv_close((uv_handle_t *)&timer->handle, on_closed);
+void cuv_timer_free(cuv_timer **timer) {
+    if (!*timer) return;
+    (*timer)->armed = false;
+    uv_close((uv_handle_t *)&(*timer)->handle, on_closed);
+    *timer = NULL;
 }

@@ -23,8 +23,8 @@ void cuv_timer_disarm(cuv_timer *timer);
 /// Returns whether the timer is armed. Loop thread only.
 bool cuv_timer_is_armed(const cuv_timer *timer);
 
-/// Frees the timer. It does not fire any more, and ctx is not used again. Allowed inside on_fire. Accepts NULL.
-/// Loop thread only.
-void cuv_timer_free(cuv_timer *timer);
+/// Frees the timer, if there is one, and sets *timer to NULL. It does not fire any more, and ctx is not used again.
+/// Allowed inside on_fire. Loop thread only.
+void cuv_timer_free(cuv_timer **timer);
 
 #endif

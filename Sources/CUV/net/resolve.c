@@ -142,7 +142,7 @@ static void free_query(cuv_query *query) {
 static void detach_from_loop(cuv_query *query) {
     cuv_hook_cancel(&query->answer);
     cuv_hook_cancel(&query->stop);
-    cuv_timer_free(query->slow);
+    cuv_timer_free(&query->slow);
     cuv_loop_tally(query->loop)->requests--;
 }
 

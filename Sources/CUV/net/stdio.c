@@ -68,11 +68,6 @@ static void release(stdio_stream *s) {
 static void release_stream(cuv_stream *stream) { release((stdio_stream *)stream); }
 static void on_handle_closed(uv_handle_t *handle) { release(handle->data); }
 
-static void end_pause(stdio_stream *s) {
-    cuv_timer_free(s->pause);
-    s->pause = NULL;
-}
-
 static void close_descriptors(stdio_stream *s, int status) {
     if (!has_descriptors(s)) return;
     s->status = status;
@@ -80,7 +75,7 @@ static void close_descriptors(stdio_stream *s, int status) {
     cuv_hook_cancel(&s->read_file);
     uv_close((uv_handle_t *)&s->in, on_handle_closed);
     if (has_output(s)) uv_close((uv_handle_t *)&s->out, on_handle_closed);
-    end_pause(s);
+    cuv_timer_free(&s->pause);
 }
 
 // The stream's user sees what a TCP client would cause. `on_end` gets the real error.
@@ -169,7 +164,7 @@ static void on_read(uv_stream_t *handle, ssize_t count, const uv_buf_t *buf) {
     size_t part = (size_t)cuv_smaller((uint64_t)count, sizeof s->first - s->first_count);
     memcpy(s->first + s->first_count, read->bytes, part);
     s->first_count += part;
-    end_pause(s);
+    cuv_timer_free(&s->pause);
     if (is_ssh(s) && !has_output(s)) limit_wait_for_input(s);
 
     read->end = (uint32_t)count;

@@ -62,8 +62,7 @@ static void stop_flow(cuv_relay_side *side) {
 static void stop(cuv_relay *relay, int error) {
     record_error(relay, error);
     relay->state = CUV_RELAY_CLOSING;
-    cuv_timer_free(relay->timer);
-    relay->timer = NULL;
+    cuv_timer_free(&relay->timer);
     stop_flow(&relay->first);
     stop_flow(&relay->second);
 }

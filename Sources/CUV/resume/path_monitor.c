@@ -98,7 +98,7 @@ path_monitor *path_monitor_new(cuv_loop *loop, void (*on_change)(void *ctx, bool
 
 void path_monitor_free(path_monitor *watch) {
     if (!watch) return;
-    cuv_timer_free(watch->timer);
+    cuv_timer_free(&watch->timer);
     cuv_object_give(watch->loop, watch, sizeof *watch);
 }
 

@@ -197,11 +197,6 @@ static void send_pending(resumable *r, bool more) {
 
 static void on_timer(void *ctx);
 
-static void drop_timer(resumable *r) {
-    cuv_timer_free(r->timer);
-    r->timer = NULL;
-}
-
 static void arm_timer(resumable *r, uint64_t milliseconds) {
     if (!r->timer) r->timer = cuv_timer_new(r->base.loop, on_timer, r);
     if (r->timer) cuv_timer_arm(r->timer, milliseconds);
@@ -241,7 +236,7 @@ static void end_exchange(resumable *r, int reason) {
     path_monitor_set_carrier(r->watch, NULL);
     if (is_accepted) resume_end_carrier(carrier, is_delivered(r));
     else if (carrier) resume_abort_carrier(carrier);
-    drop_timer(r);
+    cuv_timer_free(&r->timer);
     cuv_queue_clear(r->base.loop, &r->kept);
     resume_drop_partial_frame(&r->compression, r->base.loop);
 }
@@ -287,7 +282,7 @@ static void expire(resumable *r) {
 
 static void on_timer(void *ctx) {
     resumable *r = ctx;
-    drop_timer(r);
+    cuv_timer_free(&r->timer);
     if (is_last_ack_held(r)) release_last_ack(r);
     else if (r->is_closed) expire(r);
     else if (r->end.told != r->end.received) send_ack(r);
@@ -429,7 +424,7 @@ static void handle_carrier_loss(resumable *r, int error, bool was_accepted) {
     r->has_backlog = was_busy(r);
     r->base.carrier = NULL;
     path_monitor_set_carrier(r->watch, NULL);
-    drop_timer(r);
+    cuv_timer_free(&r->timer);
     cw_resume_restart(&r->end);
     resume_drop_partial_frame(&r->compression, r->base.loop);
     r->base.queued = unsent_bytes(r);
@@ -685,7 +680,7 @@ static void free_stream(cuv_stream *stream) {
     void *ctx = r->events_ctx;
     if (has_unconfirmed_early(r) && events->on_early_unconfirmed) events->on_early_unconfirmed(ctx);
     if (r->is_completed && events->on_completed) events->on_completed(ctx);
-    drop_timer(r);
+    cuv_timer_free(&r->timer);
     path_monitor_free(r->watch);
     cuv_window_end(&r->window, &r->growth, cuv_loop_now_ms(stream->loop));
     cuv_growth_give(&r->growth, r->room - CW_RESUME_WINDOW);

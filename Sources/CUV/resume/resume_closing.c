@@ -28,7 +28,7 @@ static void on_closing_carrier_closed(void *ctx, cuv_stream *carrier, int status
     (void)status;
     closing_carrier *e = ctx;
     if (!e) return;
-    cuv_timer_free(e->timer);
+    cuv_timer_free(&e->timer);
     cuv_hook_cancel(&e->stop);
     cuv_object_give(carrier->loop, e, sizeof *e);
 }

@@ -94,14 +94,9 @@ static void drop_acknowledged(resume_session *s, size_t count) {
 
 // Closing.
 
-static void cancel_ack_timer(resume_session *s) {
-    cuv_timer_free(s->timer);
-    s->timer = NULL;
-}
-
 static void stop_resending(resume_session *s) {
     s->is_over = true;
-    cancel_ack_timer(s);
+    cuv_timer_free(&s->timer);
     cuv_queue_clear(s->base.loop, &s->kept);
 }
 
@@ -109,7 +104,7 @@ static void drop_carrier(resume_session *s) {
     if (s->base.carrier) resume_abort_carrier(s->base.carrier);
     s->base.carrier = NULL;
     s->awaits_ack = false;
-    cancel_ack_timer(s);
+    cuv_timer_free(&s->timer);
     cw_resume_restart(&s->end);
 }
 
@@ -207,7 +202,7 @@ static void send_ack(resume_session *s) {
 
 static void on_ack_timer(void *ctx) {
     resume_session *s = ctx;
-    cancel_ack_timer(s);
+    cuv_timer_free(&s->timer);
     if (s->end.received - s->end.told > RESUME_QUIET) send_ack(s);
 }
 

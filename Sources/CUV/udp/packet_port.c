@@ -278,7 +278,7 @@ static void expire_idle_clients(void *ctx) {
 static void on_port_closed(void *ctx, cuv_udp *udp) {
     cuv_packet_port *port = ctx;
     (void)udp;
-    cuv_timer_free(port->timer);
+    cuv_timer_free(&port->timer);
     free(port);
 }
 

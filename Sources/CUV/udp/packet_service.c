@@ -68,8 +68,7 @@ static void discard_failover_packets(service_socket *service) {
     CUV_ASSERT(all_kept >= state->kept.count);
     all_kept -= state->kept.count;
     cuv_queue_clear(state->loop, &state->kept);
-    cuv_timer_free(state->timer);
-    state->timer = NULL;
+    cuv_timer_free(&state->timer);
     state->failures = 0;
 }
 

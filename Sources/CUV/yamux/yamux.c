@@ -120,7 +120,7 @@ cuv_yamux *cuv_yamux_new(
     configure(session, *config);
     if (session->timer && session->config.resumes) carrier = resume_session_new(carrier);
     if (!session->timer || !carrier) {
-        cuv_timer_free(session->timer);
+        cuv_timer_free(&session->timer);
         cuv_object_give(loop, session, sizeof *session);
         return NULL;
     }
@@ -164,8 +164,7 @@ void yamux_lose(cuv_yamux *session, int status) {
     cuv_buf_give(session->loop, session->batch.frames);
     session->batch.frames = NULL;
     cuv_hook_cancel(&session->flush);
-    cuv_timer_free(session->timer);
-    session->timer = NULL;
+    cuv_timer_free(&session->timer);
 }
 
 void yamux_abort(cuv_yamux *session, int status) {

@@ -179,8 +179,7 @@ yamux_lanes *lanes_get_or_create(cuv_yamux *session) {
 
 void lanes_abort_all(yamux_lanes *lanes) {
     EACH_LANE(lane, lanes) lane_drop_carrier(lane, 0);
-    cuv_timer_free(lanes->timer);
-    lanes->timer = NULL;
+    cuv_timer_free(&lanes->timer);
 }
 
 void lanes_free(yamux_lanes *lanes) {
@@ -188,7 +187,7 @@ void lanes_free(yamux_lanes *lanes) {
     while (lanes->count > 0) lane_free(CUV_CONTAINER(lanes->all.next, yamux_lane, link));
     cuv_hook_cancel(&lanes->flush);
     cuv_hook_cancel(&lanes->review);
-    cuv_timer_free(lanes->timer);
+    cuv_timer_free(&lanes->timer);
     cuv_object_give(session->loop, lanes, sizeof *lanes);
     session->lanes = NULL;
 }
