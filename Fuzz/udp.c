@@ -12,9 +12,9 @@
 #define cuv_udp_fd_receive receive_message
 #include "udp/udp.c"
 
-#include "core/big_endian.h"
 #include "cuv_channel.h"
 #include "cuv_seal.h"
+#include "cw_big_endian.h"
 
 enum { NODE, AGENT, SIDES };
 enum { SOCKETS = 8, NUMBERS = 8, TAPS = 3, STREAMS = 4, CAPTURED = 16, DATAGRAM = 2048, MAX_STEPS = 200 };

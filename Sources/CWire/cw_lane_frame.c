@@ -3,21 +3,14 @@
 // 0, and their kind in place of the length. Pure functions. Any thread.
 #include "cw_lane_frame.h"
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
-
-static uint32_t read_u32(const uint8_t *bytes) {
-    return (uint32_t)bytes[0] << 24 | (uint32_t)bytes[1] << 16 | (uint32_t)bytes[2] << 8 | bytes[3];
-}
-
-static void write_u32(uint8_t *out, uint32_t value) {
-    for (int i = 0; i < 4; i++) out[i] = (uint8_t)(value >> (24 - 8 * i));
-}
 
 int cw_lane_header_read(cw_lane_header *out, const uint8_t *bytes, size_t count) {
     if (count < CW_LANE_HEADER_SIZE) return 0;
-    uint32_t stream = read_u32(bytes);
-    uint32_t value = read_u32(bytes + 4);
-    uint32_t last = read_u32(bytes + 8);
+    uint32_t stream = read32(bytes);
+    uint32_t value = read32(bytes + 4);
+    uint32_t last = read32(bytes + 8);
     if (last == 0 || last > (stream ? CW_LANE_PAYLOAD_MAX : CW_LANE_FIN)) return CW_E_YAMUX_TYPE;
     *out = stream ? (cw_lane_header){CW_LANE_DATA, stream, value, last}
                   : (cw_lane_header){(cw_lane_kind)last, 0, value, 0};
@@ -25,9 +18,9 @@ int cw_lane_header_read(cw_lane_header *out, const uint8_t *bytes, size_t count)
 }
 
 void cw_lane_header_write(uint8_t out[CW_LANE_HEADER_SIZE], const cw_lane_header *header) {
-    write_u32(out, header->stream);
-    write_u32(out + 4, header->value);
-    write_u32(out + 8, header->kind == CW_LANE_DATA ? header->length : (uint32_t)header->kind);
+    write32(out, header->stream);
+    write32(out + 4, header->value);
+    write32(out + 8, header->kind == CW_LANE_DATA ? header->length : (uint32_t)header->kind);
 }
 
 int cw_lane_control_frame_read(cw_yamux_header *out, const uint8_t *bytes, size_t count) {
@@ -36,6 +29,6 @@ int cw_lane_control_frame_read(cw_yamux_header *out, const uint8_t *bytes, size_
     if (count > 2 && bytes[2] != 0) return CW_E_YAMUX_FLAGS;
     if (count > 3 && (bytes[3] == 0 || bytes[3] > CW_LANE_CLOSED_ACK)) return CW_E_YAMUX_FLAGS;
     if (count < CW_YAMUX_HEADER_SIZE) return 0;
-    *out = (cw_yamux_header){CW_YAMUX_LANE_NOTE, bytes[3], read_u32(bytes + 4), read_u32(bytes + 8)};
+    *out = (cw_yamux_header){CW_YAMUX_LANE_NOTE, bytes[3], read32(bytes + 4), read32(bytes + 8)};
     return CW_YAMUX_HEADER_SIZE;
 }

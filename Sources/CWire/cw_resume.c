@@ -5,24 +5,12 @@
 
 #include <string.h>
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
-
-static uint64_t read_number(const uint8_t *bytes) {
-    uint64_t value = 0;
-    for (int i = 0; i < 8; i++) value = value << 8 | bytes[i];
-    return value;
-}
-
-static uint8_t *put_number(uint8_t *out, uint64_t value) {
-    for (int i = 0; i < 8; i++) out[i] = (uint8_t)(value >> (56 - 8 * i));
-    return out + 8;
-}
 
 static size_t put_head(uint8_t *out, int kind, uint32_t length) {
     out[0] = (uint8_t)kind;
-    out[1] = (uint8_t)(length >> 16);
-    out[2] = (uint8_t)(length >> 8);
-    out[3] = (uint8_t)length;
+    write_be(out + 1, 3, length);
     return CW_RESUME_HEAD;
 }
 
@@ -59,7 +47,7 @@ bool cw_resume_is_over(const cw_resume *end) {
 
 // The first ACK on a carrier says where to continue: the peer has not received what was sent after that position.
 static int take_ack(cw_resume *end, cw_resume_event *event) {
-    uint64_t position = read_number(end->head + CW_RESUME_HEAD), limit = read_number(end->head + CW_RESUME_HEAD + 8);
+    uint64_t position = read_be(end->head + CW_RESUME_HEAD, 8), limit = read_be(end->head + CW_RESUME_HEAD + 8, 8);
     if (position < end->acked || position > end->sent) return CW_E_RESUME;
     uint64_t acked = position - end->acked;
     if (end->has_ended && position == end->written && acked > 0) acked -= 1;
@@ -82,7 +70,7 @@ static int take_value(cw_resume *end, cw_resume_event *event) {
         end->received += 1;
         return 0;
     case CW_RESUME_CODECS:
-        end->peer_decompresses = read_number(end->head + CW_RESUME_HEAD) & CW_RESUME_ZSTD;
+        end->peer_decompresses = read_be(end->head + CW_RESUME_HEAD, 8) & CW_RESUME_ZSTD;
         return 0;
     case CW_RESUME_REFUSED:
         end->peer_has_refused = true;
@@ -99,7 +87,7 @@ static int take_value(cw_resume *end, cw_resume_event *event) {
     case CW_RESUME_DISCARD:
     case CW_RESUME_BACKLOG:
     case CW_RESUME_PING:
-    case CW_RESUME_PONG: event->number = read_number(end->head + CW_RESUME_HEAD); return 0;
+    case CW_RESUME_PONG: event->number = read_be(end->head + CW_RESUME_HEAD, 8); return 0;
     default: event->kind = 0; return 0;
     }
 }
@@ -128,12 +116,12 @@ static bool may_receive(const cw_resume *end, uint32_t count) {
 }
 
 static int begin_frame(cw_resume *end) {
-    uint32_t length = (uint32_t)end->head[1] << 16 | (uint32_t)end->head[2] << 8 | end->head[3];
+    uint32_t length = (uint32_t)read_be(end->head + 1, 3);
     uint32_t expected = length_of(end->head[0]);
     if (end->head[0] == 0 || (expected != UINT32_MAX && length != expected)) return CW_E_RESUME;
     if (end->head[0] == CW_RESUME_DATA && !may_receive(end, length)) return CW_E_RESUME;
     if (end->head[0] == CW_RESUME_COMPRESSED) {
-        end->plain = (uint16_t)(end->head[4] << 8 | end->head[5]);
+        end->plain = read16(end->head + 4);
         bool is_valid = length > 2 && length - 2 <= end->plain && end->plain <= CW_RESUME_PLAIN_MAX;
         if (!end->decompresses || !is_valid || !may_receive(end, end->plain)) return CW_E_RESUME;
         length -= 2;
@@ -216,8 +204,7 @@ size_t cw_resume_put_data(cw_resume *end, uint8_t out[CW_RESUME_HEAD], uint32_t 
 size_t cw_resume_put_compressed(cw_resume *end, uint8_t out[CW_RESUME_COMPRESSED_HEAD], uint32_t plain, uint32_t size) {
     end->sent += plain;
     put_head(out, CW_RESUME_COMPRESSED, 2 + size);
-    out[4] = (uint8_t)(plain >> 8);
-    out[5] = (uint8_t)plain;
+    write16(out + 4, (uint16_t)plain);
     return CW_RESUME_COMPRESSED_HEAD;
 }
 
@@ -229,7 +216,8 @@ size_t cw_resume_put_end(cw_resume *end, uint8_t out[CW_RESUME_HEAD]) {
 size_t cw_resume_put_ack(cw_resume *end, uint8_t out[CW_RESUME_ACK_SIZE]) {
     end->told = end->received;
     put_head(out, CW_RESUME_ACK, 16);
-    put_number(put_number(out + CW_RESUME_HEAD, end->received), end->allowed);
+    write_be(out + CW_RESUME_HEAD, 8, end->received);
+    write_be(out + CW_RESUME_HEAD + 8, 8, end->allowed);
     return CW_RESUME_ACK_SIZE;
 }
 
@@ -239,6 +227,6 @@ size_t cw_resume_put_refused(uint8_t out[CW_RESUME_HEAD]) { return put_head(out,
 
 size_t cw_resume_put_number(uint8_t out[CW_RESUME_NUMBER_SIZE], int kind, uint64_t number) {
     put_head(out, kind, 8);
-    put_number(out + CW_RESUME_HEAD, number);
+    write_be(out + CW_RESUME_HEAD, 8, number);
     return CW_RESUME_NUMBER_SIZE;
 }

@@ -6,6 +6,7 @@
 
 #include <string.h>
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
 
 enum { FIN = 0x80, RESERVED = 0x70, OPCODE = 0x0F, MASKED = 0x80, LENGTH = 0x7F };
@@ -17,16 +18,6 @@ static int check_first(uint8_t first) {
     if ((first & RESERVED) || !known) return CW_E_WS_RESERVED;
     if (opcode >= CW_WS_CLOSE && !(first & FIN)) return CW_E_WS_CONTROL;
     return 0;
-}
-
-static uint64_t read_be(const uint8_t *bytes, size_t count) {
-    uint64_t value = 0;
-    for (size_t i = 0; i < count; i++) value = value << 8 | bytes[i];
-    return value;
-}
-
-static void write_be(uint8_t *out, size_t count, uint64_t value) {
-    for (size_t i = count; i-- > 0; value >>= 8) out[i] = (uint8_t)value;
 }
 
 /// Returns the number of bytes of the extended length, which follows the second byte of a header.

@@ -6,20 +6,10 @@
 
 #include <stdbool.h>
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
 
 enum { FLAGS_KNOWN = CW_YAMUX_SYN | CW_YAMUX_ACK | CW_YAMUX_FIN | CW_YAMUX_RST };
-
-static uint32_t read_u32(const uint8_t *bytes) {
-    return (uint32_t)bytes[0] << 24 | (uint32_t)bytes[1] << 16 | (uint32_t)bytes[2] << 8 | bytes[3];
-}
-
-static void write_u32(uint8_t *out, uint32_t value) {
-    out[0] = (uint8_t)(value >> 24);
-    out[1] = (uint8_t)(value >> 16);
-    out[2] = (uint8_t)(value >> 8);
-    out[3] = (uint8_t)value;
-}
 
 /// Ping and GO_AWAY frames belong to the session and must use stream 0. Data and window frames must use another stream.
 static int check_stream(uint8_t type, uint32_t stream) {
@@ -33,7 +23,7 @@ static int check_part(const uint8_t *bytes, size_t count) {
     if (count > 1 && bytes[1] > CW_YAMUX_GO_AWAY) return CW_E_YAMUX_TYPE;
     if (count > 2 && bytes[2] != 0) return CW_E_YAMUX_FLAGS;
     if (count > 3 && (bytes[3] & ~FLAGS_KNOWN)) return CW_E_YAMUX_FLAGS;
-    if (count >= 8) return check_stream(bytes[1], read_u32(bytes + 4));
+    if (count >= 8) return check_stream(bytes[1], read32(bytes + 4));
     if (count < 5 || bytes[1] < CW_YAMUX_PING) return 0;
     for (size_t i = 4; i < count; i++) {
         if (bytes[i] != 0) return CW_E_YAMUX_STREAM;
@@ -48,8 +38,8 @@ int cw_yamux_header_read(cw_yamux_header *out, const uint8_t *bytes, size_t coun
     *out = (cw_yamux_header){
         .type = bytes[1],
         .flags = bytes[3],
-        .stream = read_u32(bytes + 4),
-        .length = read_u32(bytes + 8),
+        .stream = read32(bytes + 4),
+        .length = read32(bytes + 8),
     };
     return CW_YAMUX_HEADER_SIZE;
 }
@@ -57,8 +47,7 @@ int cw_yamux_header_read(cw_yamux_header *out, const uint8_t *bytes, size_t coun
 void cw_yamux_header_write(uint8_t out[CW_YAMUX_HEADER_SIZE], const cw_yamux_header *header) {
     out[0] = 0;
     out[1] = header->type;
-    out[2] = (uint8_t)(header->flags >> 8);
-    out[3] = (uint8_t)header->flags;
-    write_u32(out + 4, header->stream);
-    write_u32(out + 8, header->length);
+    write16(out + 2, header->flags);
+    write32(out + 4, header->stream);
+    write32(out + 8, header->length);
 }

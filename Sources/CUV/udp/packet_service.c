@@ -7,10 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "core/big_endian.h"
 #include "core/buf.h"
 #include "core/stream_core.h"
 #include "cuv_timer.h"
+#include "cw_big_endian.h"
 #include "packet_end.h"
 
 enum {

@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "core/big_endian.h"
 #include "core/stream_core.h"
+#include "cw_big_endian.h"
 #include "packet_end.h"
 #include "sealed.h"
 

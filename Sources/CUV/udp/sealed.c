@@ -12,9 +12,9 @@
 #include <string.h>
 #include <uv.h>
 
-#include "core/big_endian.h"
 #include "core/loop_uv.h"
 #include "cuv_seal.h"
+#include "cw_big_endian.h"
 #include "path_mtu.h"
 
 enum {

@@ -8,6 +8,7 @@
 #ifndef CWIRE_H
 #define CWIRE_H
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
 #include "cw_ws_frame.h"
 #include "cw_ws_mask.h"
