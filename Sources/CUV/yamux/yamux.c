@@ -173,14 +173,14 @@ void yamux_abort(cuv_yamux *session, int status) {
     cuv_stream_abort(carrier);
 }
 
-void yamux_fail(cuv_yamux *session, int error, uint32_t code) {
+void yamux_protocol_error(cuv_yamux *session) {
     if (session->over) return;
     cuv_stream *carrier = session->carrier;
-    yamux_put(session, CW_YAMUX_GO_AWAY, 0, 0, code);
+    yamux_put(session, CW_YAMUX_GO_AWAY, 0, 0, CW_YAMUX_PROTOCOL_ERROR);
     yamux_write_batch(session);
     // If the peer does not read, the carrier is reset instead of closed gracefully.
     bool reads = !session->over && cuv_stream_queued(carrier) < YAMUX_CARRIER_FULL;
-    yamux_lose(session, error);
+    yamux_lose(session, CUV_E_PROTOCOL);
     (reads ? cuv_stream_close : cuv_stream_abort)(carrier);
 }
 

@@ -50,8 +50,6 @@ void yamux_acknowledged(yamux_stream *stream);
 // yamux_in.c
 /// The carrier's on_read. `ctx` is the session. Runs callbacks of the user.
 size_t yamux_on_read(void *ctx, cuv_stream *carrier, const uint8_t *bytes, size_t count);
-/// Ends the session because the peer violated the protocol.
-void yamux_protocol_error(cuv_yamux *session);
 
 // yamux_stream.c: the life cycle of a stream.
 /// Creates a stream and adds it to the table. Returns NULL only when out of memory.
@@ -134,9 +132,8 @@ bool yamux_is_unwatched(cuv_yamux *session);
 // yamux.c: the life cycle of a session.
 /// Returns the session that `stream` carries, or NULL.
 cuv_yamux *yamux_carried(const cuv_stream *stream);
-/// Ends the session because the peer violated the protocol or memory ran out: sends GO_AWAY with `code`, then closes
-/// the carrier.
-void yamux_fail(cuv_yamux *session, int error, uint32_t code);
+/// Ends the session because the peer violated the protocol: sends GO_AWAY, then closes the carrier.
+void yamux_protocol_error(cuv_yamux *session);
 /// Ends the session: its streams fail. on_closed follows when the carrier has closed; the caller must close the
 /// carrier.
 void yamux_lose(cuv_yamux *session, int status);
