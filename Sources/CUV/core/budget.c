@@ -153,11 +153,6 @@ static bool are_sockets_tight(void) { return is_tight_with(budget.socket_bytes);
 #define SIZE_OF(holder, with_sockets) ((holder)->backlog + ((with_sockets) ? (holder)->socket_bytes : 0))
 #define MEASURED(holder, with_sockets) (SIZE_OF(holder, with_sockets) - ((with_sockets) ? (holder)->forecast : 0))
 
-static const cuv_stream *lowest_carrier(const cuv_stream *stream) {
-    while (stream->carrier) stream = stream->carrier;
-    return stream;
-}
-
 // Shares.
 
 // Returns the hash table slot for this account id. The slot holds NULL if there is no such account. The caller holds
@@ -396,7 +391,7 @@ static void recompute_claim(cuv_memory_claim *claim) {
 // Saves the system call if no bytes can be waiting.
 static uint64_t sent_position(const cuv_stream *stream) {
     if (!stream) return 0;
-    const cuv_stream *bottom = lowest_carrier(stream);
+    const cuv_stream *bottom = cuv_stream_bottom(stream);
     bool may_wait = stream->queued > 0 || (bottom->claim && bottom->claim->socket_bytes > 0);
     return stream->bytes_written - stream->queued + (may_wait ? progress_of_stream(stream) : 0);
 }
@@ -629,7 +624,7 @@ void cuv_memory_mark_shared_carrier(cuv_stream *carrier) {
     carrier->flags |= CUV_S_ACCOUNTED;
 }
 
-uint64_t cuv_stream_account(const cuv_stream *stream) { return lowest_carrier(stream)->account; }
+uint64_t cuv_stream_account(const cuv_stream *stream) { return cuv_stream_bottom(stream)->account; }
 
 void cuv_stream_set_account(cuv_stream *stream, uint64_t id) {
     for (cuv_stream *at = stream; at; at = at->carrier) at->account = id;

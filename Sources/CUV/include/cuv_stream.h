@@ -222,7 +222,10 @@ cuv_loop *cuv_stream_loop(const cuv_stream *stream);
 const char *cuv_stream_carrier(const cuv_stream *stream);
 /// Returns the lowest stream that this stream runs on (TCP below TLS below a WebSocket), or the stream itself if it has
 /// no carrier. Loop thread only.
-cuv_stream *cuv_stream_bottom(const cuv_stream *stream);
+static inline cuv_stream *cuv_stream_bottom(const cuv_stream *stream) {
+    while (stream->carrier) stream = stream->carrier;
+    return (cuv_stream *)(uintptr_t)stream;
+}
 /// Returns how many bytes were received. Loop thread only.
 uint64_t cuv_stream_bytes_read(const cuv_stream *stream);
 /// Returns how many bytes write accepted. Loop thread only.
