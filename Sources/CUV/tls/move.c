@@ -167,7 +167,6 @@ static cuv_stream *restore_tls_stream(cuv_stream *carrier, cuv_moving *moving, c
     tls->ssl = moving->ssl;
     tls->name = moving->name;
     tls->notified = moving->notified;
-    tls->shut_due = moving->notified;
     tls->peer_ended = moving->peer_ended;
 
     moving->ssl = NULL;

@@ -48,8 +48,6 @@ typedef struct tls_stream {
     bool keeps_buffers;        // OpenSSL does not free its buffers after each record
     bool fresh;                // nothing was received from the peer yet
     bool ticketed;             // a session ticket was received since OpenSSL's buffers were freed
-    bool shut_due;             // half-close requested; it waits for the handshake
-    bool close_due;            // close requested; it waits for the handshake
     bool notified;             // our close_notify was sent
     bool peer_ended;           // the peer's close_notify was received
 } tls_stream;
