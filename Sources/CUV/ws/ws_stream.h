@@ -14,7 +14,6 @@ typedef struct ws_stream {
     uint32_t idle_position;    // payload bytes in both directions when it last fired; only changes matter
     bool has_pinged_idle;      // a ping was sent at that position
     uint64_t left;             // payload bytes of the current frame that are still to come
-    uint64_t phase;            // payload bytes of the current frame that were received
     cw_ws_header frame;        // header of the current frame
     // The part of an incomplete header that was received, and its length in bytes.
     uint8_t head[CW_WS_HEADER_MAX];
@@ -27,7 +26,6 @@ typedef struct ws_stream {
     bool half_close;
     bool close_sent;           // nothing may follow our close frame (RFC 6455 5.5.1)
     bool close_taken;          // received bytes are ignored: the peer sent a close frame, or did not answer ours
-    bool end_sent;             // our empty message for the half-close was sent
 } ws_stream;
 
 bool ws_is_websocket(const cuv_stream *stream);
