@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: MIT
 // The life cycle of a yamux stream: its operations, its queue and its end. Loop thread only.
 // A stream ends in two steps. When no frame can arrive for it any more, it leaves the session's table (YAMUX_GONE).
-// After its owner got on_closed, it is freed (YAMUX_FINISHING). In between, the reader can still consume bytes that
+// After its owner got on_closed, it is freed (CUV_S_FINISH_DUE). In between, the reader can still consume bytes that
 // arrived before the end.
 #include "yamux_lanes.h"
 
@@ -25,9 +25,7 @@ static void detach(yamux_stream *stream) {
 }
 
 static void finish(yamux_stream *stream, int status) {
-    if (stream->state & YAMUX_FINISHING) return;
-    stream->state |= YAMUX_FINISHING;
-    cuv_stream_finish_soon(&stream->base, status);
+    if (!(stream->base.flags & CUV_S_FINISH_DUE)) cuv_stream_finish_soon(&stream->base, status);
 }
 
 void yamux_settle(yamux_stream *stream) {
@@ -82,7 +80,8 @@ void yamux_try_fin(yamux_stream *stream) {
     // If the peer has already sent FIN, it does not wait for ours, so the frame can be deferred.
     put_last(stream, CW_YAMUX_FIN, stream->state & YAMUX_PEER_FIN);
     stream->state |= YAMUX_FIN_SENT;
-    if ((stream->state & YAMUX_SHUT) && (stream->state & YAMUX_PEER_FIN)) yamux_confirm_fin(stream->session);
+    // After a half-close, the peer's user reads until the FIN.
+    if ((stream->base.flags & CUV_S_SHUT) && (stream->state & YAMUX_PEER_FIN)) yamux_confirm_fin(stream->session);
     if ((stream->state & (YAMUX_CLOSED | YAMUX_PEER_FIN)) == YAMUX_CLOSED) yamux_watch_lingering(stream);
     yamux_settle(stream);
 }
@@ -191,7 +190,7 @@ static int write_spans(cuv_stream *base, const cuv_span *spans, int count, bool 
 
 static int shut(cuv_stream *base) {
     yamux_stream *stream = of(base);
-    stream->state |= YAMUX_FIN_WANTED | YAMUX_SHUT;
+    stream->state |= YAMUX_FIN_WANTED;
     if (!(stream->state & (YAMUX_PEER_FIN | YAMUX_GONE))) yamux_watch_half(stream);
     yamux_try_fin(stream);
     return 0;
