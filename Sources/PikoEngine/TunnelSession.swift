@@ -82,8 +82,7 @@ public struct TunnelSettings: Sendable {
         func duration(_ time: TimeAmount) -> UInt32 { UInt32(clamping: time.milliseconds) }
 
         return cuv_yamux_config(
-            client: isClient, max_streams: maxStreams, max_unacknowledged: 0, max_window: 0,
-            session_window: 0, ping_interval_ms: duration(pingInterval),
+            client: isClient, max_streams: maxStreams, max_unacknowledged: 0, ping_interval_ms: duration(pingInterval),
             ping_timeout_ms: duration(pingTimeout), idle_ping_interval_ms: duration(idlePingInterval),
             watched_ms: duration(FailoverTiming.clientPingInterval),
             cut_timeout_ms: duration(FailoverTiming.cutTimeout), lost_timeout_ms: duration(lostTimeout),

@@ -65,10 +65,6 @@ typedef struct cuv_yamux_config {
     /// Maximum number of our streams that the peer has not acknowledged. Above it, new streams wait. 0: 256, the limit
     /// of the original Piko.
     uint32_t max_unacknowledged;
-    uint32_t max_window;         ///< maximum receive window of a stream in bytes; 0: 16 MiB
-    /// Maximum number of bytes by which all receive windows of the session together can grow. 0: 64 MiB. All sessions
-    /// of the process share 512 MiB; a session can take at most a quarter of what the others leave.
-    uint64_t session_window;
     /// Milliseconds without a byte from the peer until the session sends a ping. Required.
     uint32_t ping_interval_ms;
     /// Milliseconds without a byte from the peer after a ping until the session is lost. Required. The round trip of a

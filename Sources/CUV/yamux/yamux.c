@@ -8,7 +8,9 @@
 #include "yamux_lanes.h"
 
 enum { DEFAULT_STREAMS = 65536, DEFAULT_UNACKNOWLEDGED = 256 };
-enum { DEFAULT_WINDOW = 16 << 20, DEFAULT_SESSION_WINDOW = 64 << 20 };
+// A stream's receive window, and how much all windows of a session together can grow. All sessions of the process share
+// 512 MiB; a session can take at most a quarter of what the others leave.
+enum { MAX_WINDOW = 16 << 20, MAX_GROWTH = 64 << 20 };
 
 static void carrier_ended(void *ctx, cuv_stream *carrier) {
     yamux_lose(ctx, 0);
@@ -80,9 +82,8 @@ static void configure(cuv_yamux *session, cuv_yamux_config config) {
     session->next_id = config.client ? 1 : 2;
     session->own_path = CUV_NEW_PATH;
     session->path = &session->own_path;
-    session->growth = cuv_growth_new(
-        session->path, config.lends_no_windows ? NULL : &session->loans, or_default(config.max_window, DEFAULT_WINDOW),
-        config.session_window ? config.session_window : DEFAULT_SESSION_WINDOW);
+    cuv_loans *loans = config.lends_no_windows ? NULL : &session->loans;
+    session->growth = cuv_growth_new(session->path, loans, MAX_WINDOW, MAX_GROWTH);
 }
 
 static void prepare(cuv_yamux *session) {
