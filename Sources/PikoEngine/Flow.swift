@@ -145,7 +145,7 @@ extension FlowFraming {
     fileprivate var raw: (cuv_framing, UInt64) {
         switch self {
         case .untilEnd: (CUV_FLOW_RAW, 0)
-        case .none: (CUV_FLOW_EMPTY, 0)
+        case .none: (CUV_FLOW_LENGTH, 0)
         case .length(let bytes): (CUV_FLOW_LENGTH, bytes)
         case .chunked: (CUV_FLOW_CHUNKED, 0)
         case .dechunked: (CUV_FLOW_DECHUNK, 0)

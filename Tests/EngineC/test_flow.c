@@ -199,7 +199,7 @@ static void displaced(void *ctx) {
     CHECK(source->stream.reader == &taker_reader && sink->stream.writer == NULL && !source->stream.manual_grant);
     close_both();
     // Nothing to copy: the flow is done, but not inside the call.
-    start(CUV_FLOW_EMPTY, 0);
+    start(CUV_FLOW_LENGTH, 0);
     CHECK_EQUAL(dones, 0);
 }
 

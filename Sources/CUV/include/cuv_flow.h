@@ -14,8 +14,7 @@ typedef struct cuv_flow cuv_flow;
 /// How a flow finds the end of the message.
 typedef enum cuv_framing {
     CUV_FLOW_RAW,       ///< copies until the source ends
-    CUV_FLOW_EMPTY,     ///< copies nothing and ends immediately
-    CUV_FLOW_LENGTH,    ///< copies `length` bytes
+    CUV_FLOW_LENGTH,    ///< copies `length` bytes; with 0, it ends immediately
     CUV_FLOW_CHUNKED,   ///< copies a chunked body with its trailers
     CUV_FLOW_DECHUNK,   ///< decodes a chunked body and copies only its payload (for an HTTP/1.0 peer)
     CUV_FLOW_ENCHUNK,   ///< as RAW, but writes chunks, and the last chunk if the source ends; counts only the payload
