@@ -10,6 +10,7 @@
 #include <unistd.h>
 #include <uv.h>
 
+#include "cuv_process.h"
 #include "loop_uv.h"
 #include "system/system.h"
 
@@ -216,18 +217,11 @@ static void run_loop(cuv_loop *loop) {
     current = NULL;
 }
 
-// A write to a closed connection sends SIGPIPE to the writing thread, which would kill the process. Blocked, the write
-// returns an error instead, and the rest of the process keeps its own handling of the signal.
-static void block_sigpipe(void) {
-    sigset_t signals;
-    sigemptyset(&signals);
-    sigaddset(&signals, SIGPIPE);
-    pthread_sigmask(SIG_BLOCK, &signals, NULL);
-}
-
 static void *run_thread(void *argument) {
     cuv_loop *loop = argument;
-    block_sigpipe();
+    // A write to a closed connection sends SIGPIPE to the writing thread, which would kill the process. Blocked, the
+    // write returns an error instead, and the rest of the process keeps its own handling of the signal.
+    cuv_signal_set_blocked(SIGPIPE, true);
     cuv_name_thread(loop->name);
     run_loop(loop);
     return NULL;
