@@ -145,7 +145,7 @@ static int detach_tls(cuv_stream *stream, cuv_moving *moving, const uint8_t *ext
     tls_stream *tls = tls_of(stream);
     int error = check_tls_can_move(tls);
     if (error == 0 && tls->out) error = tls_flush_output(tls, false);
-    if (error == 0) error = tls_send_pending(tls);
+    if (error == 0) error = tls_send_pending(tls, false);
     if (error == 0) error = tls->base.dead ? CUV_E_CLOSED : 0;
     if (error < 0) return error;
 

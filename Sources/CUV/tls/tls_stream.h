@@ -63,7 +63,7 @@ bool tls_connect_bio(tls_stream *tls);
 /// Becomes the user of the carrier.
 void tls_take_carrier(tls_stream *tls);
 /// Encrypts and sends all pending payload. Returns 0 or an error. Runs no callbacks.
-int tls_send_pending(tls_stream *tls);
+int tls_send_pending(tls_stream *tls, bool more);
 /// Writes the records of the current call to the carrier. Returns 0 or the carrier's error.
 int tls_flush_output(tls_stream *tls, bool more);
 /// Fails the stream with `error`. Sends what OpenSSL has written (an alert), then closes the carrier.
