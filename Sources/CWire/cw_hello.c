@@ -6,6 +6,7 @@
 #include <stdbool.h>
 #include <string.h>
 
+#include "cw_big_endian.h"
 #include "cw_error.h"
 
 enum { HANDSHAKE = 22, CLIENT_HELLO = 1, SERVER_NAME = 0, HOST_NAME = 0, RECORD_MAX = 16 * 1024 };
@@ -65,10 +66,8 @@ static void read_bytes(hello_parser *parser, uint8_t *out, size_t count) {
 // Reads a big-endian number of `size` bytes. Returns 0 if parsing has stopped.
 static size_t read_number(hello_parser *parser, size_t size) {
     uint8_t bytes[3] = {0};
-    size_t value = 0;
     read_bytes(parser, bytes, size);
-    for (size_t i = 0; i < size; i++) value = value << 8 | bytes[i];
-    return parser->state == PARSING ? value : 0;
+    return parser->state == PARSING ? (size_t)read_be(bytes, size) : 0;
 }
 
 static bool is_host_name(const char *name, size_t count) {

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "cw_big_endian.h"
 #include "tls_stream.h"
 
 enum {
@@ -31,9 +32,7 @@ static cuv_span take(cuv_span *rest, size_t count) {
 
 static uint16_t take_number(cuv_span *rest, size_t width) {
     cuv_span digits = take(rest, width);
-    uint16_t number = 0;
-    for (size_t i = 0; i < digits.count; i++) number = (uint16_t)(number << 8 | digits.bytes[i]);
-    return number;
+    return (uint16_t)read_be(digits.bytes, digits.count);
 }
 
 static cuv_span take_vector(cuv_span *rest, size_t width) { return take(rest, take_number(rest, width)); }
