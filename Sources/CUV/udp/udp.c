@@ -377,12 +377,6 @@ static bool ensure_batch(cuv_loop *loop) {
     return true;
 }
 
-static void on_unused_closed(uv_handle_t *handle) {
-    cuv_udp *udp = CUV_CONTAINER(handle, cuv_udp, poll);
-    udp->loop->counts.datagrams--;
-    cuv_object_give(udp->loop, udp, sizeof *udp);
-}
-
 cuv_udp *cuv_udp_bind(
     cuv_loop *loop, const cuv_address *at, uint32_t members, const cuv_udp_events *events, void *ctx, int *error) {
     int fd = bound_socket(at, members, error);
@@ -403,11 +397,8 @@ cuv_udp *cuv_udp_bind(
     udp->family = at->family;
     loop->counts.datagrams++;
 
-    *error = uv_poll_start(&udp->poll, UV_READABLE, on_readable);
-    if (*error == 0) return udp;
-    uv_close((uv_handle_t *)&udp->poll, on_unused_closed);
-    close(fd);
-    return NULL;
+    uv_poll_start(&udp->poll, UV_READABLE, on_readable);
+    return udp;
 }
 
 int cuv_udp_connect(cuv_udp *udp, const cuv_address *to) {
