@@ -6,7 +6,6 @@ import concurrent.futures
 import contextlib
 import json
 import math
-import queue
 import signal
 import threading
 import time
@@ -17,11 +16,9 @@ from harness.customer import Customer
 from harness.piko import Piko, listening
 from harness.ports import free_port
 from harness.process import PikoProcess, Process
-from harness.usage import PATIENCE, eventually
+from harness.usage import eventually
 from peer.client import Client, fetch
 from peer.server import FakeServer
-from peer.websocket import WebSocket
-from peer.wire import Ended
 from support.dashboard import overview
 from support.health import Patient
 from support.routing import KEYS
@@ -220,15 +217,6 @@ def test_an_agent_warns_if_its_node_does_not_know_standby(tmp_path, service):
         stack.callback(piko.stop)
         agent = piko.agent("http", f"http://{server.addr}", "web", service.addr, "--standby", "--grace-period", "1s")
         assert agent.wait_line(lambda line: "does not support standby" in line["msg"])["level"] == "warn"
-
-
-def test_a_standby_stays_offline_if_a_proxy_removes_its_header(piko, service):
-    tunnels = queue.Queue()
-    with FakeServer(upgrade=lambda wire: tunnels.put(WebSocket.accept(wire, [("x-piko-node", "one")]))) as server:
-        agent = piko.agent("http", server.url, "web", service.addr, "--standby")
-        with pytest.raises(Ended):
-            tunnels.get(timeout=PATIENCE).wire.read_exact(1)
-        agent.wait_line(lambda line: "x-piko-standby" in line.get("error", ""))
 
 
 def test_a_standby_cannot_be_exclusive(piko):

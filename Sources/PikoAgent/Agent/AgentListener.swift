@@ -409,6 +409,7 @@ final class AgentListener: UpstreamTunnelsHandler {
         if configuration.standby, !node.confirmsStandby {
             log.warn("this node does not support standby, so the listener gets traffic like any other") {
                 $0.add("endpoint_id", configuration.endpointID)
+                if let id = node.id { $0.add("node_id", id) }
                 $0.add("hint", "upgrade the server, and let proxies pass the header x-piko-standby")
             }
         }

@@ -355,11 +355,6 @@ public final class UpstreamTunnels: TunnelSessionHandler {
             socket.abort()
             return didFail(.unsupported("this server does not support network listeners, \(orProxy)"), node)
         }
-        // Only Go Piko sends no id. It has no standbys, and must keep its agents during a migration.
-        guard !settings.isStandby || node.confirmsStandby || node.id == nil else {
-            socket.abort()
-            return didFail(.unsupported("a proxy removes the header x-piko-standby"), node)
-        }
         lastNumber &+= 1
         var agreed = settings.session
         agreed.peerServesLate = true
