@@ -2,7 +2,7 @@
 # TLS for the agents and clients of server.yaml, through the default ingress controller. Set your domain, then:
 #   kubectl create secret tls piko-web --cert cert.pem --key key.pem
 #   kubectl apply -f ingress.yaml
-# In server.yaml, set proxy.trusted_proxies to your controller's addresses. Otherwise clients can forge forwarded headers.
+# In server.yaml, add proxy.trusted_proxies with your controller's addresses. Otherwise clients can forge forwarded headers.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:

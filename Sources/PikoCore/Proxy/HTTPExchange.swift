@@ -327,6 +327,8 @@ extension HTTPExchange {
     /// An accepted body goes on. A service that has closed answers it with a reset.
     private mutating func serviceEnded(search: inout UpstreamSearch) -> Directives {
         guard phase == .finishing, isAccepted else { return upstreamClosed(search: &search) }
+        // A client that still waits for 100 (Continue) probably sends none.
+        isAccepted = !awaitsContinue
         isReusable = false
         return Directives()
     }
