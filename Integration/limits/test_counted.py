@@ -3,6 +3,7 @@
 # That others are not affected is tested in test_hostile_*.py and test_bad_*.py; these tests check the counters that an
 # operator watches.
 
+import contextlib
 import socket
 
 import pytest
@@ -133,12 +134,16 @@ def has_ended(sock):
 def test_connections_refused_for_lack_of_file_descriptors_are_counted_on_every_port(piko, port):
     node = piko.server(descriptor_limit=100)
     assert node.metric("piko_descriptors_exhausted_total") == 0
-    socks = [socket.create_connection(address(getattr(node, port)), 10) for _ in range(120)]
-    ended = [sock for sock in socks if has_ended(sock)]
-    assert 10 < len(ended) < 100
+    socks = []
+    for _ in range(120):
+        # The reset can arrive before `connect` returns.
+        with contextlib.suppress(ConnectionResetError):
+            socks.append(socket.create_connection(address(getattr(node, port)), 10))
+    ended = 120 - sum(not has_ended(sock) for sock in socks)
+    assert 10 < ended < 100
     for sock in socks:
         sock.close()
-    eventually(lambda: node.ready and node.metric("piko_descriptors_exhausted_total") >= len(ended))
+    eventually(lambda: node.ready and node.metric("piko_descriptors_exhausted_total") >= ended)
 
 
 # Retry-After
