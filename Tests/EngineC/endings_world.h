@@ -63,6 +63,7 @@ typedef struct world {
     tap_rest wire_rest;
     cuv_stream *decoder;
     bool awaits_head;
+    bool omits_length;          // HTTP2: only the end of the stream delimits the response
     bool was_reset;             // a write has taken the socket's error
     size_t received;
     seen_end end;
@@ -364,6 +365,7 @@ static cuv_stream *connect_http2(world *w, cuv_stream *carrier) {
     char head[64];
     size_t announced = w->cell.size + (w->cell.ending == BREAK);
     int length = snprintf(head, sizeof head, "HTTP/1.1 200 OK\r\nContent-Length: %zu\r\n\r\n", announced);
+    if (w->omits_length) length = snprintf(head, sizeof head, "HTTP/1.1 200 OK\r\n\r\n");
     CHECK(w->last && cuv_stream_write(w->last, (const uint8_t *)head, (size_t)length, false) == 0);
     return w->last;
 }

@@ -426,17 +426,73 @@ static void a_slow_response_follows_a_half_close(route route) {
     check_promises(&w);
 }
 
-// A proxy that has lost its other side closes normally, and perhaps between two frames.
-static void a_websocket_without_its_end_is_truncated(void) {
+// A proxy that has lost its other side closes normally, and perhaps between two frames. One that restarts first sends
+// the close code 1001.
+static void a_websocket_without_its_end_is_truncated(bool is_going_away) {
+    static const uint8_t going_away[] = {0x88, 2, 1001 >> 8, 1001 & 0xff};
     world w;
     start(&w, (cell){DIRECT, WEBSOCKET, false, BREAK, FAST, 100});
     CHECK_EQUAL(cuv_stream_write(w.sender, payload, w.cell.size, false), 0);
     settle(&w, 1);
+    if (is_going_away) CHECK_EQUAL(write(w.sockets[0], going_away, sizeof going_away), sizeof going_away);
     CHECK(shutdown(w.sockets[0], SHUT_WR) == 0);
     settle(&w, 1);
 
     while (w.fd >= 0 && receive(&w)) continue;
     CHECK(w.received == w.cell.size && w.end == SAW_RESET);
+    tear_down(&w, 1);
+}
+
+// No length reveals that bytes are missing, so only the last frame can.
+static void an_http2_response_without_a_length_shows_its_ending(ending ending) {
+    // The decoder adds chunk framing, so its bytes differ from the payload.
+    static const cuv_reader reader = {.on_read = ignore_bytes, .on_end = on_decoded_end};
+    world w = {.cell = {DIRECT, HTTP2, false, ending, FAST, 100}, .input = -1, .omits_length = true};
+    loop = cuv_loop_create(&(int){0});
+    w.sender = own(&w, connect_receiver(&w));
+    cuv_stream_set_reader(w.decoder, &reader, &w);
+    send_and_end(&w);
+
+    while (w.fd >= 0 && receive(&w)) continue;
+    CHECK_EQUAL(w.end, ending == BREAK ? SAW_RESET : SAW_EOF);
+    tear_down(&w, 1);
+}
+
+// The service has greeted and half-closed, and reads slowly. Input that waits for it is not idle.
+static void standard_input_does_not_time_out_under_backpressure(void) {
+    world w;
+    start(&w, (cell){DIRECT, STDOUT, false, HALF_CLOSE, FAST, 100});
+    cuv_stream_read_stop(w.sender);
+    talk(&w);
+    send_and_end(&w);
+    pass_time(&w, 1, MINUTE);
+    CHECK(w.sender && !w.error);
+
+    cuv_stream_read_start(w.sender);
+    settle(&w, 1);
+    CHECK(w.sender && cuv_stream_bytes_read(w.sender) == 1);
+    tear_down(&w, 1);
+}
+
+// Both directions have ended, but the last bytes never arrive, and no new carrier does.
+static void an_upload_that_is_lost_with_its_carrier_is_reported(void) {
+    static const cuv_reader reader = {.on_read = ignore_bytes};
+    world w = {.fd = -1, .input = -1};
+    loop = cuv_loop_create(&(int){0});
+    w.sender = own(&w, make_resumable(open_tunnel_stream(&w)));
+    cuv_stream_set_reader(w.sender, &reader, &w);
+    cuv_stream_read_start(w.sender);
+    cuv_stream_shut(make_resumable(w.accepted));
+    settle(&w, 1);
+    CHECK(cuv_stream_has_ended(w.sender));
+
+    cuv_stream_read_stop(w.accepted);
+    CHECK_EQUAL(cuv_stream_write(w.sender, payload, SMALL, false), 0);
+    cuv_stream_close(w.sender);
+    settle(&w, 1);
+    cuv_yamux_abort(w.tunnel[0]);
+    settle(&w, 1);
+    CHECK(!w.sender && w.error == CUV_E_INTERRUPTED);
     tear_down(&w, 1);
 }
 
@@ -592,7 +648,12 @@ static int run_part(kernel kernel, route route) {
     the_last_bytes_survive_a_lost_carrier(BREAK);
     a_slow_response_follows_a_half_close(YAMUX);
     a_slow_response_follows_a_half_close(RESUMABLE);
-    a_websocket_without_its_end_is_truncated();
+    a_websocket_without_its_end_is_truncated(false);
+    a_websocket_without_its_end_is_truncated(true);
+    an_http2_response_without_a_length_shows_its_ending(CLOSE);
+    an_http2_response_without_a_length_shows_its_ending(BREAK);
+    standard_input_does_not_time_out_under_backpressure();
+    an_upload_that_is_lost_with_its_carrier_is_reported();
     an_upload_that_the_relay_discards_is_reported();
     a_peer_cannot_keep_a_closed_connection_open();
     a_distant_service_keeps_a_buffer_that_can_grow();
