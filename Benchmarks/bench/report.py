@@ -67,7 +67,7 @@ def section_of(row):
         return RIVALS
     if row.startswith("scale"):
         return None
-    sections = {"wan-lanes": None, "resume-cpu": None, "calls": CALLS, "defaults": None, "capacity": CAPACITY}
+    sections = {"wan-lanes": None, "wan-sessions": None, "resume-cpu": None, "calls": CALLS, "defaults": None, "capacity": CAPACITY}
     return sections.get(row, NETWORK if row.startswith("wan-") else OTHERS)
 
 
