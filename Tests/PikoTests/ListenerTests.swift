@@ -120,7 +120,8 @@ import Testing
 
             try await serving(echo) { server in
                 let number = try await server.piko.forward("echo") { port in
-                    #expect(try await askAsAnotherUser(at: port.number) == nil)
+                    let reply = try await askAsAnotherUser(at: port.number)
+                    #expect(reply == nil)
                     return port.number
                 }
                 let reply = try await server.piko.forward("echo", port: number) { _ in
