@@ -639,6 +639,25 @@ def test_a_unix_socket_is_refused_under_another_forward_but_not_for_a_shared_int
     assert printed == ["EACCES", "None", "None"] and messages(log) == ["refused a helper outside the command"]
 
 
+def test_an_abstract_socket_is_refused_once_another_forward_has_its_name(networks):
+    name = f"piko-test-{os.urandom(8).hex()}"
+    job = networks.start_job(*networks.program("""
+        connect = lambda: outcome(lambda: socket.socket(socket.AF_UNIX).connect("\\0" + sys.argv[1]))
+        with socket.create_server("\\0" + sys.argv[1], family=socket.AF_UNIX):
+            own = connect(), connect()
+        print(*own)
+        while not os.path.exists("taken"):
+            time.sleep(0.05)
+        print(connect())
+        """), name)
+    eventually(lambda: job.out.endswith("\n"))
+
+    listen = "server = socket.create_server('\\0' + sys.argv[1], family=socket.AF_UNIX); open('taken', 'w'); time.sleep(600)"
+    networks.start_job(*networks.program(listen), name)
+    eventually(lambda: job.out.count("\n") == 2)
+    assert job.out.split() == ["None", "None", "EACCES"]
+
+
 def test_ssh_does_not_use_the_control_master_of_another_network(networks):
     networks.connect("globex")
     ssh = ["ssh", "-F", "none", *sshd_at_each_site(networks), "-oControlMaster=auto", "-oControlPersist=600",

@@ -14,14 +14,14 @@ struct OutsideListenerCheck {
     /// Any job may have started these, and they carry no connections.
     private static let keyAgents: Set<String> = ["ssh-agent", "gpg-agent", "keyboxd", "git"]
 
-    /// By the caller's program and the socket file. A search visits all processes.
-    private var allowed: RecentValues<String, FileStatus> = RecentValues(capacity: 1024)
+    /// By the caller's program and the socket's identity. A search visits all processes.
+    private var allowed: RecentValues<String, FileStatus?> = RecentValues(capacity: 1024)
 
     /// - Parameter file: the status of the socket file; nil for an abstract socket.
     mutating func hasHelper(at path: String, file: FileStatus?, calledBy caller: RunningProcess) -> Bool {
         let program: String = SocketInterceptor.program(of: caller) ?? ""
-        let key: String = "\(program) \(path)"
-        if let file, allowed[key] == file { return false }
+        let key: String = "\(program) \(path) \(file == nil ? Self.inodes(ofAbstractListener: path) : "")"
+        if allowed[key] == .some(file) { return false }
 
         func listens(_ process: RunningProcess, among sockets: [RunningProcess.ListeningSocket]) -> Bool {
             sockets.contains {
@@ -57,8 +57,18 @@ struct OutsideListenerCheck {
             let sockets = RunningProcess.listeningSockets(of: Array(suspects)).visible
             if suspects.contains(where: { listens($0, among: sockets) }) { return true }
         }
-        allowed[key] = file
+        allowed[key] = .some(file)
         return false
+    }
+
+    /// Another job can bind the same name later. Accepted sockets have that name too, but not the state 01.
+    private static func inodes(ofAbstractListener name: String) -> String {
+        let table: [UInt8] = (try? FileSystem.read("/proc/self/net/unix")) ?? []
+        let rows: [ArraySlice<UInt8>] = table.split(separator: UInt8(ascii: "\n")).filter {
+            $0.suffix(name.utf8.count).elementsEqual(name.utf8)
+        }
+        let columns: [[Substring]] = rows.map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
+        return columns.filter { $0.count > 7 && $0[5] == "01" }.map { $0[6] }.joined(separator: " ")
     }
 
     /// ssh binds its socket to the path with a dot and 16 random letters or digits.
