@@ -651,7 +651,6 @@ def test_an_abstract_socket_is_refused_once_another_forward_has_its_name(network
         print(connect())
         """), name)
     eventually(lambda: job.out.endswith("\n"))
-
     listen = "server = socket.create_server('\\0' + sys.argv[1], family=socket.AF_UNIX); open('taken', 'w'); time.sleep(600)"
     networks.start_job(*networks.program(listen), name)
     eventually(lambda: job.out.count("\n") == 2)

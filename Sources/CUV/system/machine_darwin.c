@@ -199,6 +199,11 @@ static bool add_listening_sockets(int32_t process, cuv_item_collector out) {
     return true;
 }
 
+uint64_t cuv_abstract_socket_identity(const char *name) {
+    (void)name;
+    return 0;
+}
+
 bool cuv_pid_listening_sockets(const int32_t *processes, size_t count, cuv_item_collector out) {
     bool sees_all = true;
     for (size_t i = 0; i < count; i++) sees_all &= add_listening_sockets(processes[i], out);

@@ -238,6 +238,22 @@ static void add_unix_socket_paths(const inode_set *own, cuv_item_collector out) 
     fclose(file);
 }
 
+uint64_t cuv_abstract_socket_identity(const char *name) {
+    FILE *file = open_proc_file(0, "net/unix");
+    if (!file) return 0;
+
+    uint64_t sum = 0;
+    char line[512], bound[256];
+    while (fgets(line, sizeof line, file)) {
+        unsigned long inode;
+        // Accepted sockets have the name too, but not the state 01.
+        if (sscanf(line, "%*s %*s %*s %*s %*s 01 %lu %200[^\n]", &inode, bound) != 2) continue;
+        if (strcmp(bound, name) == 0) sum += inode;
+    }
+    fclose(file);
+    return sum;
+}
+
 // Returns whether the process runs, but we may not read its descriptors. A zombie has no command line, so it does not
 // count.
 static bool is_descriptor_access_denied(int32_t process) {

@@ -20,7 +20,8 @@ struct OutsideListenerCheck {
     /// - Parameter file: the status of the socket file; nil for an abstract socket.
     mutating func hasHelper(at path: String, file: FileStatus?, calledBy caller: RunningProcess) -> Bool {
         let program: String = SocketInterceptor.program(of: caller) ?? ""
-        let key: String = "\(program) \(path) \(file == nil ? Self.inodes(ofAbstractListener: path) : "")"
+        // Another job can bind the same abstract name later.
+        let key: String = "\(program) \(path) \(file == nil ? SystemSocket.identity(ofAbstractName: path) : 0)"
         if allowed[key] == .some(file) { return false }
 
         func listens(_ process: RunningProcess, among sockets: [RunningProcess.ListeningSocket]) -> Bool {
@@ -59,16 +60,6 @@ struct OutsideListenerCheck {
         }
         allowed[key] = .some(file)
         return false
-    }
-
-    /// Another job can bind the same name later. Accepted sockets have that name too, but not the state 01.
-    private static func inodes(ofAbstractListener name: String) -> String {
-        let table: [UInt8] = (try? FileSystem.read("/proc/self/net/unix")) ?? []
-        let rows: [ArraySlice<UInt8>] = table.split(separator: UInt8(ascii: "\n")).filter {
-            $0.suffix(name.utf8.count).elementsEqual(name.utf8)
-        }
-        let columns: [[Substring]] = rows.map { String(decoding: $0, as: UTF8.self).split(separator: " ") }
-        return columns.filter { $0.count > 7 && $0[5] == "01" }.map { $0[6] }.joined(separator: " ")
     }
 
     /// ssh binds its socket to the path with a dot and 16 random letters or digits.

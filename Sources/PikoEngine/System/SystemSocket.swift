@@ -40,6 +40,9 @@ package struct SystemSocket: Sendable {
         inode = info.inode
         cookie = info.cookie
     }
+
+    /// Changes when another socket takes the name.
+    package static func identity(ofAbstractName name: String) -> UInt64 { cuv_abstract_socket_identity(name) }
 }
 
 extension SocketAddress {
