@@ -216,11 +216,11 @@ def accept_early(conn, has_length):
     conn.send(b"HTTP/1.1 202 Accepted\r\nConnection: close\r\n" + length + b"\r\naccepted")
 
 
-@pytest.mark.parametrize("kind", ["plain", "expect", "half-close", "no length"])
+@pytest.mark.parametrize("kind", ["plain", "expect", "half-close", "expect, half-close", "no length"])
 def test_an_upload_goes_on_after_an_early_success_that_closes_the_connection(web, kind):
     def handler(conn, head):
         accept_early(conn, has_length=kind != "no length")
-        if kind in ("half-close", "no length"):
+        if "half-close" in kind or kind == "no length":
             conn.shut()
         try:
             received.put(len(conn.read_body(head).body))
@@ -229,14 +229,32 @@ def test_an_upload_goes_on_after_an_early_success_that_closes_the_connection(web
         conn.close()
 
     received, total = queue.Queue(), 4 << 20
-    expects = [("Expect", "100-continue")] if kind == "expect" else []
+    expects = [("Expect", "100-continue")] if "expect" in kind else []
     with web.serve(handler).client() as client:
         fields = [("Host", "a.b"), ("X-Piko-Endpoint", web.endpoint), ("Content-Length", str(total)), *expects]
         client.send(http1.head_bytes("POST / HTTP/1.1", fields))
         assert client.response().body == b"accepted"
-        time.sleep(2.5 if kind == "half-close" else 0)
+        time.sleep(2.5 if "half-close" in kind else 0)
         client.send(b"x" * total)
         assert received.get(timeout=30) == total
+
+
+def test_a_client_that_did_not_wait_for_continue_is_not_told_to_close_by_an_early_success(web):
+    """curl would stop its upload, and exit with 0."""
+
+    def handler(conn, head):
+        first = conn.read_exact(5)
+        conn.reply(202)
+        received.put(first + conn.read_exact(6))
+
+    received = queue.Queue()
+    with web.serve(handler).client() as client:
+        fields = [("Host", "a.b"), ("X-Piko-Endpoint", web.endpoint), ("Content-Length", "11"), ("Expect", "100-continue")]
+        client.send(http1.head_bytes("POST / HTTP/1.1", fields) + b"first")
+        response = client.response()
+        assert (response.status, response.head.get("connection")) == (202, None)
+        client.send(b"second")
+        assert received.get(timeout=30) == b"firstsecond"
 
 
 @pytest.mark.parametrize("has_length", [True, False])

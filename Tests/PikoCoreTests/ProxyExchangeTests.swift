@@ -371,18 +371,6 @@ import Testing
         #expect(run.on(.uploadEnded(.complete)) == [.releaseUpstream(reusable: false), .finish(.complete, .keep)])
     }
 
-    @Test("early response: after the service's end, a body that the client holds back is not awaited")
-    func earlyAndHalfClosesWithoutContinue() {
-        var request: RequestTraits = post()
-        request.expectsContinue = true
-        var run = Run(request, .streamed)
-        run.on(.upstreamOpened(confirmed: true, isLast: false))
-        run.on(.responseHead(response()))
-        run.on(.downloadEnded(.complete))
-        run.on(.serviceEnded)
-        #expect(run.on(.linger(moving: false)) == [.stopUpload, .abortUpstream, .finish(.complete, .close)])
-    }
-
     @Test("early response: the response is delivered even if the service stopped reading the body")
     func earlyAfterBreak() {
         var run = Run(post(), .streamed)

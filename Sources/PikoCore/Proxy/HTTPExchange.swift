@@ -99,6 +99,9 @@ public struct HTTPExchange: Sendable {
     /// Whether the client waits for 100 (Continue) before it sends the body, and has not received it yet.
     public var awaitsContinue: Bool { request.expectsContinue && !sawContinue }
 
+    /// For a client that sends its body without 100 (Continue), as curl does after a second.
+    public mutating func stopAwaitingContinue() { sawContinue = true }
+
     /// Makes the client's connection close after this request.
     public mutating func stopKeepingClient() { mayKeepClient = false }
 
@@ -327,8 +330,6 @@ extension HTTPExchange {
     /// An accepted body goes on. A service that has closed answers it with a reset.
     private mutating func serviceEnded(search: inout UpstreamSearch) -> Directives {
         guard phase == .finishing, isAccepted else { return upstreamClosed(search: &search) }
-        // A client that still waits for 100 (Continue) probably sends none.
-        isAccepted = !awaitsContinue
         isReusable = false
         return Directives()
     }

@@ -163,9 +163,13 @@ extension ClientConnection {
         return bytes != clocks.uploaded
     }
 
+    /// Whether the client asked for 100 (Continue), and has sent none of its body.
+    var isBodyHeldBack: Bool {
+        request.exchange.awaitsContinue && request.record.requestBytes + (flows.upload?.bytes ?? 0) == 0
+    }
+
     /// Whether the upload waits for the upstream, either to read more or to send 100 Continue.
     private func uploadIsStuck() -> Bool {
-        let isAwaited = request.exchange.awaitsContinue && request.record.requestBytes + (flows.upload?.bytes ?? 0) == 0
-        return isAwaited || (!pollUploadProgress() && (upstream.connection?.queued ?? 0) > 0)
+        isBodyHeldBack || (!pollUploadProgress() && (upstream.connection?.queued ?? 0) > 0)
     }
 }

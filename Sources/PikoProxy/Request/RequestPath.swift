@@ -331,6 +331,8 @@ extension ClientConnection {
             handle(.upstreamDeclined(.refusedByPolicy))
             return false
         }
+        if !isBodyHeldBack { request.exchange.stopAwaitingContinue() }
+
         // Such a login cannot work over HTTP/2, so browsers repeat the request with HTTP/1.1 (RFC 9113 9.2.3).
         let isFutile =
             response.asksForLogin && kind == .http2Stream && (request.traits.logsIn || !response.takesOtherLogins)
