@@ -639,20 +639,20 @@ def test_a_unix_socket_is_refused_under_another_forward_but_not_for_a_shared_int
     assert printed == ["EACCES", "None", "None"] and messages(log) == ["refused a helper outside the command"]
 
 
-def test_an_abstract_socket_is_refused_once_another_forward_has_its_name(networks):
-    name = f"piko-test-{os.urandom(8).hex()}"
-    job = networks.start_job(*networks.program("""
-        connect = lambda: outcome(lambda: socket.socket(socket.AF_UNIX).connect("\\0" + sys.argv[1]))
-        with socket.create_server("\\0" + sys.argv[1], family=socket.AF_UNIX):
-            own = connect(), connect()
-        print(*own)
+@pytest.mark.parametrize(("kind", "padding"), [("SOCK_STREAM", 0), ("SOCK_STREAM", 20), ("SOCK_DGRAM", 0)])
+def test_an_abstract_socket_is_refused_once_another_forward_has_its_name(networks, kind, padding):
+    name = f"\0piko-test-{os.urandom(8).hex()}" + "\0" * padding
+    serve = f"""
+        connect = lambda: outcome(lambda: socket.socket(socket.AF_UNIX, socket.{kind}).connect({name!r}))
+        server = socket.socket(socket.AF_UNIX, socket.{kind}); server.bind({name!r}); outcome(server.listen)"""
+    job = networks.start_job(*networks.program(f"""{serve}
+        own = connect(), connect(); server.close(); print(*own)
         while not os.path.exists("taken"):
             time.sleep(0.05)
-        print(connect())
-        """), name)
+        print(connect())"""))
     eventually(lambda: job.out.endswith("\n"))
-    listen = "server = socket.create_server('\\0' + sys.argv[1], family=socket.AF_UNIX); open('taken', 'w'); time.sleep(600)"
-    networks.start_job(*networks.program(listen), name)
+
+    networks.start_job(*networks.program(f"{serve}; connect(); open('taken', 'w'); time.sleep(600)"))
     eventually(lambda: job.out.count("\n") == 2)
     assert job.out.split() == ["None", "None", "EACCES"]
 

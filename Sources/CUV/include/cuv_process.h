@@ -115,7 +115,7 @@ bool cuv_pid_parent_and_user(int32_t process, int32_t *parent, int64_t *user);
 /// Collects the listening sockets of the processes, as "tcp 8000", "udp 53" or "unix /path". Returns false if one of
 /// them runs, but this user may not see its sockets.
 bool cuv_pid_listening_sockets(const int32_t *processes, size_t count, cuv_item_collector out);
-/// Returns the sum of the inodes of the unconnected Unix sockets with this name, such as "@dbus": one for each type.
+/// Returns the sum of the inodes of the Unix sockets that are bound to this name, such as "@dbus", up to a NUL.
 uint64_t cuv_abstract_socket_identity(const char *name);
 
 #endif

@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -242,13 +243,17 @@ uint64_t cuv_abstract_socket_identity(const char *name) {
     FILE *file = open_proc_file(0, "net/unix");
     if (!file) return 0;
 
+    enum { UNCONNECTED = 1 };
     uint64_t sum = 0;
+    size_t length = strlen(name);
     char line[512], bound[256];
     while (fgets(line, sizeof line, file)) {
+        unsigned type, state;
         unsigned long inode;
-        // Accepted sockets have the name too, but not the state 01.
-        if (sscanf(line, "%*s %*s %*s %*s %*s 01 %lu %200[^\n]", &inode, bound) != 2) continue;
-        if (strcmp(bound, name) == 0) sum += inode;
+        if (sscanf(line, "%*s %*s %*s %*s %x %x %lu %200[^\n]", &type, &state, &inode, bound) != 4) continue;
+        // Accepted sockets have the name too. A datagram socket counts as connected once it has a client.
+        if (state != UNCONNECTED && type != SOCK_DGRAM) continue;
+        if (strncmp(bound, name, length) == 0 && (bound[length] == 0 || bound[length] == '@')) sum += inode;
     }
     fclose(file);
     return sum;

@@ -27,7 +27,8 @@ struct OutsideListenerCheck {
         func listens(_ process: RunningProcess, among sockets: [RunningProcess.ListeningSocket]) -> Bool {
             sockets.contains {
                 guard case .unix(let name) = $0 else { return false }
-                guard let file else { return name == path }
+                // The path ends before a NUL, which the system shows as "@".
+                guard let file else { return name == path || name.hasPrefix("\(path)@") }
                 // ssh listens on a temporary name with a random suffix, and then links it.
                 return [name, String(name[..<(name.lastIndex(of: ".") ?? name.endIndex)])].contains {
                     let other: FileStatus? = FileSystem.status(of: process.pathFromThisProcess($0))
