@@ -113,4 +113,5 @@ def test_a_listener_skips_the_verification_only_of_the_service_that_it_was_told_
     assert refused.stderr.endswith(f"repeat {skip}, or add --unset tls.insecure_skip_verify\n"), refused
     assert (refused.returncode, file.read_text()) == (1, before)
     assert skips(second, skip) and not skips(first, "--unset", "tls.insecure_skip_verify")
+    assert skips(first, skip) and not skips(str(free_port()))
     assert skips(first, skip) and not skips(first, "--tls.root-cas", authority.roots)

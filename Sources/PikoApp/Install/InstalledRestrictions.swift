@@ -38,10 +38,10 @@ extension InstalledService {
         }
 
         let skip: String = "tls.insecure_skip_verify"
-        if listener.value(at: "tls.root_cas")?.text?.isEmpty == false { kept.removeAll { $0.path == skip } }
-        if kept.contains(where: { $0.path == skip && Self.isTrue($0.node) }),
-            Self.serviceAddress(old["addr"]?.text ?? "") != Self.serviceAddress(address)
-        {
+        let hasBundle: Bool = listener.value(at: "tls.root_cas")?.text?.isEmpty == false
+        let hasMoved: Bool = Self.serviceAddress(old["addr"]?.text ?? "") != Self.serviceAddress(address)
+        if hasBundle || hasMoved && !address.lowercased().hasPrefix("https://") { kept.removeAll { $0.path == skip } }
+        if hasMoved, kept.contains(where: { $0.path == skip && Self.isTrue($0.node) }) {
             throw Self.refusalToKeep(skip, of: "address")
         }
 
