@@ -208,6 +208,10 @@ def test_a_tool_that_would_connect_elsewhere_does_not_start(piko, service, tmp_p
     ]
     assert [line for line in never + if_fixed + always if starts(line)] == if_fixed * is_fixed + always
 
+    # The tools refuse a --host that their file spells differently.
+    refusal = forward(node, port if is_fixed else "0", "db", "--", "/nowhere/mongodump", "--config", "backup.yaml").stderr
+    assert "--port {port}" in refusal and ("--host {host}" not in refusal) == is_fixed, refusal
+
 
 def test_the_command_does_not_run_if_the_endpoint_is_disabled_or_needs_a_target(piko, service):
     nodes, db = piko.servers(2, AUTH), unique("db")
