@@ -3,12 +3,16 @@
 # second table has faults that last, with what the list of problems and `notify.url` must say about each.
 # Integration/cluster/report.py prints the figures.
 
+import itertools
 import math
+import os
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 import pytest
+from harness.builds import previous_release
+from harness.piko import binary
 from harness.usage import eventually
 
 from .faults import Chat
@@ -149,6 +153,33 @@ def test_event(deployment, result, name, ingress):
     missed += [f"{each.name}: {each.failed_starts} failed starts" for each in deployment.daemons if each.failed_starts]
     if missed:
         raise Missed("; ".join(missed))
+
+
+# In the order of an upgrade.
+UPGRADES = {"server": NODE_RESTART, "agent": AGENT_RESTART, "forward": FORWARD_RESTART}
+
+
+@pytest.mark.builds
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("role", UPGRADES)
+def test_an_upgrade_from_the_previous_release_and_its_rollback_cost_no_more_than_restarts(deployment, monkeypatch, result, role):
+    old, new, row = previous_release(), str(binary()), UPGRADES[role]
+    for each in itertools.dropwhile(lambda each: each != role, UPGRADES):
+        monkeypatch.setenv(f"PIKO_{each.upper()}_BIN", old)
+    deployment = deployment(supervisor="systemd", grace=row.grace)
+    daemons = deployment.nodes if role == "server" else [getattr(deployment, role)]
+
+    workload, faults = Workload(deployment, pool=POOL), []
+    for program in (new, old):
+        eventually(deployment.lanes, 60, "a lane for the download")
+        monkeypatch.setenv(f"PIKO_{role.upper()}_BIN", program)
+        faults.append(row.event(deployment))
+        deployment.settle()
+        assert all(os.path.samefile(f"/proc/{each.process.child.pid}/exe", program) for each in daemons)
+        time.sleep(3)
+    outcome = workload.finish()
+    result.update(outcome.figures)
+    assert not [*misses(row, outcome, faults), *outcome.admitted]
 
 
 # Each event, and the sticky users that it may move because their own request could not be served.

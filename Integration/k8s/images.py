@@ -5,12 +5,14 @@
 import hashlib
 import io
 import json
+import pathlib
 import platform
 import re
 import shutil
 import subprocess
 import tarfile
 
+from harness.builds import previous_release
 from harness.needs import PREVIOUS_VERSION
 from harness.piko import ROOT, binary
 from harness.real import postgres_tools
@@ -78,16 +80,15 @@ def load_all(directory, workers, roots, path):
     # As process 1, a program ignores SIGTERM unless it has a handler.
     Image(directory, [PAUSE], "65535", ["catatonit", "-P"]).add(found("catatonit")).load(workers)
 
-    # The previous chart gets today's program: the subject of that test is the chart.
     version = re.search(r"appVersion: (.*)", (ROOT / "charts/piko/Chart.yaml").read_text())[1]
-    for tag in (version, PREVIOUS_VERSION):
+    for tag, program in ((version, binary()), (PREVIOUS_VERSION, pathlib.Path(previous_release()))):
         piko = Image(directory, [f"registry.example.com/piko:{tag}"], "65532:65532", ["/piko"])
         (piko.root / "tmp").rmdir()
         for folder in ("etc/ssl/certs", "var/lib/piko"):
             (piko.root / folder).mkdir(parents=True)
         shutil.chown(piko.root / "var/lib/piko", 65532, 65532)
-        piko.add(binary())  # a debug build needs libraries
-        (piko.root / "bin" / binary().name).rename(piko.root / "piko")
+        piko.add(program)  # a debug build needs libraries
+        (piko.root / "bin" / program.name).rename(piko.root / "piko")
         shutil.copy(roots, piko.root / "etc/ssl/certs/ca-certificates.crt")
         (piko.root / "etc/passwd").write_text("piko:x:65532:65532::/:/piko\n")
         piko.load(workers)

@@ -7,7 +7,7 @@ import re
 
 import pytest
 from harness.guide import blocks
-from harness.needs import PREVIOUS_COMMIT
+from harness.needs import PREVIOUS_COMMIT, PREVIOUS_VERSION
 from harness.piko import ROOT
 
 from .cluster import DIRECT, INGRESS, is_ready
@@ -64,7 +64,7 @@ def follow_notes(reader, notes):
     return reader.shell("\n".join([*commands, "kill $(jobs -p)"]))
 
 
-def test_an_upgrade_from_the_previous_chart_and_the_adoption_of_the_secret(kubernetes, reader, namespace):
+def test_an_upgrade_from_the_previous_chart_its_rollback_and_the_adoption_of_the_secret(kubernetes, reader, namespace):
     def statuses():
         """Of each port, without a token and with the old one."""
         node = next(filter(is_ready, kubernetes.pods(namespace)))["status"]["podIP"]
@@ -83,6 +83,9 @@ def test_an_upgrade_from_the_previous_chart_and_the_adoption_of_the_secret(kuber
     with Traffic(kubernetes, "old.example.com", "old-client.token", "my-app") as traffic:
         reader.shell(f"{upgrade} --set insecure=true\nkubectl rollout status statefulset/piko")
         assert statuses() == before and not pods() & old_pods
+        reader.shell("helm rollback piko; kubectl rollout status statefulset/piko")
+        assert statuses() == before and PREVIOUS_VERSION in reader.shell("kubectl exec piko-0 -- /piko --version")
+        reader.shell(f"{upgrade} --set insecure=true\nkubectl rollout status statefulset/piko")
         reader.shell(*blocks("operations/migrating", "Adopt the secret in a running cluster"))
         assert statuses() == [*before[:4], 401]
         reader.shell("helm upgrade piko ./charts/piko --reuse-values --set insecure=false; kubectl rollout status statefulset/piko")
