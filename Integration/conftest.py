@@ -22,6 +22,7 @@ from cluster.place import Namespaces  # noqa: E402
 from harness import needs, skips  # noqa: E402
 from harness.browser import Browsers  # noqa: E402
 from harness.certificates import Armour, Authority  # noqa: E402
+from harness.people import Clock  # noqa: E402
 from harness.piko import Piko, binary  # noqa: E402
 from harness.process import launcher  # noqa: E402
 from harness.real import Nginx  # noqa: E402
@@ -201,6 +202,12 @@ def tunnel(tmp_path_factory, loops, nodes, armour):
         yield tunnel
     finally:
         tunnel.close()
+
+
+@pytest.fixture
+def clock(tmp_path):
+    """Moves or stops the clocks of the processes that get `env=clock.env`."""
+    return Clock(tmp_path)
 
 
 def view(tunnel, kind):

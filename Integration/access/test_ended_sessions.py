@@ -26,11 +26,11 @@ CLOSED = [{"endpoints": ["other"], "allow": ["token"]}]
 class Scene:
     """A tenant's database with an agent at the node `home`, and forwards at the node `front`."""
 
-    def __init__(self, piko, stack, nodes=1, agent_flags=()):
+    def __init__(self, piko, stack, nodes=1, agent_flags=(), env=None):
         self.piko, self.stack, self.open = piko, stack, set()
-        self.home = Server(piko, "home", proxy=PROXY)
+        self.home = Server(piko, "home", env=env, proxy=PROXY)
         held = Backend(self.home.node).add("acme")
-        self.front = Server(piko, "front", self.home, proxy=PROXY) if nodes == 2 else self.home
+        self.front = Server(piko, "front", self.home, env=env, proxy=PROXY) if nodes == 2 else self.home
         database = stack.enter_context(Service(self.serve, raw=True))
         self.uplink = stack.enter_context(Link(self.home.node.upstream))
         self.agent = piko.agent("tcp", f"http://{self.uplink.addr}", "acme-db", database.addr, "--connect.token", held,
@@ -206,11 +206,12 @@ def test_a_refused_forward_ends_its_session_although_the_ingress_chooses_a_dead_
 
 
 @timed(1)
-def test_a_forward_without_a_renewed_token_ends_its_session(piko, scene, limit):
-    scene = scene(2)
-    end = soon(6)
-    # Without a link, which would swallow the node's reset.
-    scene.forward = piko.forward(scene.front.node, "acme-db", "--connect.token", token({"exp": end}, NEW))
-    scene.connect()
+def test_a_forward_without_a_renewed_token_ends_its_session(piko, scene, clock, limit):
+    scene = scene(2, env=clock.env)
+    with clock.without_expiry():
+        end = soon(3)
+        # Without a link, which would swallow the node's reset.
+        scene.forward = piko.forward(scene.front.node, "acme-db", "--connect.token", token({"exp": end}, NEW))
+        scene.connect()
     scene.seconds_until(0)
     assert 0 <= time.time() - end < limit

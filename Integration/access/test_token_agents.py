@@ -88,23 +88,30 @@ def test_agent_and_forward_send_their_tokens(bare, service):
     stranger.wait_line(lambda line: "missing authorization" in line.get("error", ""))
 
 
-def test_a_fake_agent_is_disconnected_when_its_token_expires(bare):
-    node = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s")
-    end = soon(3)
-    with FakeAgent(node.upstream, "web", reply(), headers=[bearer(token(exp=end))]):
+def test_a_fake_agent_is_disconnected_when_its_token_expires(bare, clock):
+    node = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s", env=clock.env)
+    with clock.without_expiry():
+        end = soon(2)
+        agent = FakeAgent(node.upstream, "web", reply(), headers=[bearer(token(exp=end))])
         eventually(lambda: node.listeners("web") == 1)
+    with agent:
         eventually(lambda: node.listeners("web") == 0)
         assert time.time() >= end - 0.05
     node.wait_line(lambda line: line["msg"] == "upstream token expired")
 
 
-def test_leeway_puts_the_disconnect_off_and_a_flag_turns_it_off(bare):
-    late = bare.server(*UPSTREAM, "--upstream.auth.leeway", "2s")
-    never = bare.server(*UPSTREAM, "--upstream.auth.leeway", "0s", "--upstream.auth.disable-disconnect-on-expiry")
-    end = soon(3)
-    with FakeAgent(late.upstream, "web", reply(), headers=[bearer(token(exp=end))]), \
-            FakeAgent(never.upstream, "web", reply(), headers=[bearer(token(exp=end))]):
-        eventually(lambda: late.listeners("web") == 0 and time.time() > end)
+def test_leeway_puts_the_disconnect_off_and_a_flag_turns_it_off(bare, clock):
+    late = bare.server(*UPSTREAM, "--upstream.auth.leeway", "2s", env=clock.env)
+    never = bare.server(
+        *UPSTREAM, "--upstream.auth.leeway", "0s", "--upstream.auth.disable-disconnect-on-expiry", env=clock.env
+    )
+    with clock.without_expiry():
+        end = soon(2)
+        first = FakeAgent(late.upstream, "web", reply(), headers=[bearer(token(exp=end))])
+        second = FakeAgent(never.upstream, "web", reply(), headers=[bearer(token(exp=end))])
+        eventually(lambda: late.listeners("web") == never.listeners("web") == 1)
+    with first, second:
+        eventually(lambda: late.listeners("web") == 0)
         assert time.time() >= end + 1.95
         assert never.listeners("web") == 1
     assert refusal(never, bearer(token(exp=end))) == (401, "expired token")

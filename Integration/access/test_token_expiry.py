@@ -2,6 +2,7 @@
 # Connections end when the token that opened them expires: event streams, WebSockets, uploads and TCP connections, on
 # one node and through another. Short tokens, real processes on loopback.
 
+import contextlib
 import itertools
 import time
 
@@ -34,6 +35,7 @@ def streaming():
             while data := conn.read_some():
                 conn.send(data)
         elif head.target == b"/silent":
+            conn.service.requests.put(head)
             conn.read_to_end()
         else:
             conn.send(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n")
@@ -85,22 +87,32 @@ def test_streams_and_upgrades_end_with_their_token(bare, streaming, nodes):
         kept.wire.fill()
 
 
-def test_a_request_without_a_response_gets_a_401_when_its_token_expires(bare, streaming):
-    node = bare.server(*PROXY)
+def test_a_request_without_a_response_gets_a_401_when_its_token_expires(bare, streaming, clock):
+    node = bare.server(*PROXY, env=clock.env)
     bare.agent("http", node, "web", streaming.addr)
-    answer = fetch(node.proxy, "web", "/silent", headers=[bearer(token(exp=soon(3)))])
+
+    def response_to(method, body=None):
+        with Client(node.proxy) as client:
+            with clock.without_expiry():
+                client.request("web", "/silent", method, [bearer(token(exp=soon(2)))], body)
+                streaming.request()
+            return client.response()
+
+    answer = response_to("GET")
     assert (answer.status, b"expired token" in answer.body) == (401, True)
     # A service may have acted on a POST, so its client must not believe that it can be repeated.
-    with Client(node.proxy) as client, pytest.raises(Ended):
-        client.request("web", "/silent", "POST", [bearer(token(exp=soon(3)))], b"order").response()
+    with pytest.raises(Ended):
+        response_to("POST", b"order")
 
 
-def test_connections_outlive_their_token_if_the_port_allows_it(bare, streaming):
-    node = bare.server(*PROXY, "--proxy.auth.disable-disconnect-on-expiry")
+def test_connections_outlive_their_token_if_the_port_allows_it(bare, streaming, clock):
+    node = bare.server(*PROXY, "--proxy.auth.disable-disconnect-on-expiry", env=clock.env)
     bare.agent("http", node, "web", streaming.addr)
-    field = bearer(token(exp=soon(3)))
-    with upgraded(node, field) as client:
-        eventually(lambda: fetch(node.proxy, "web", "/", "HEAD", [field]).status == 401, 10)
+    with clock.without_expiry():
+        field = bearer(token(exp=soon(2)))
+        client = upgraded(node, field)
+    with client:
+        eventually(lambda: fetch(node.proxy, "web", "/", "HEAD", [field]).status == 401)
         time.sleep(1.1)  # the connection is checked once in its first second
         client.send(b"pong")
         assert client.wire.read_exact(4) == b"pong"
@@ -111,24 +123,26 @@ def echo(conn):
         conn.send(data)
 
 
-def test_a_tcp_connection_ends_with_its_token(bare, service):
+def test_a_tcp_connection_ends_with_its_token(bare, service, clock):
     """That of a client that cannot resume it, and that of a forward whose token stays the same."""
     service.raw, service.handler = True, echo
-    node = bare.server(*PROXY)
+    node = bare.server(*PROXY, env=clock.env)
     bare.agent("tcp", node, "db", service.addr)
-    end = soon(6)  # on a busy machine, the forward needs seconds to start
-    forward = bare.forward(node, "db", "--connect.token", token(exp=end))
-    with WebSocket.dial(node.proxy, "/_piko/v1/tcp/db", [bearer(token(exp=end))]) as socket, \
-            Wire(connect(forward.addr)) as wire:
-        for connection, read in ((socket, socket.recv), (wire, wire.read_some)):
-            connection.send(b"ping")
-            assert read() == b"ping"
+    with contextlib.ExitStack() as stack:
+        with clock.without_expiry():
+            end = soon(2)
+            forward = bare.forward(node, "db", "--connect.token", token(exp=end))
+            socket = stack.enter_context(WebSocket.dial(node.proxy, "/_piko/v1/tcp/db", [bearer(token(exp=end))]))
+            wire = stack.enter_context(Wire(connect(forward.addr)))
+            for connection, read in ((socket, socket.recv), (wire, wire.read_some)):
+                connection.send(b"ping")
+                assert read() == b"ping"
         assert socket.recv() is None and wire.read_some() == b""
         assert time.time() >= end
     node.wait_line(lambda line: line["msg"] == "client token expired")
 
 
-def test_a_forward_continues_its_connections_with_a_new_token(bare, service, tmp_path):
+def test_a_forward_continues_its_connections_with_a_new_token(bare, service, tmp_path, clock):
     numbers = itertools.count()
 
     def answer(conn):
@@ -138,16 +152,18 @@ def test_a_forward_continues_its_connections_with_a_new_token(bare, service, tmp
             conn.send(number)
 
     service.raw, service.handler = True, answer
-    node = bare.server(*PROXY)
+    node = bare.server(*PROXY, env=clock.env)
     bare.agent("tcp", node, "db", service.addr)
     file = tmp_path / "token"
     file.write_text(token())
     forward = bare.forward(node, "db", "--connect.token-file", file)
-    file.write_text(token(exp=soon(3)))  # only now: a start can take longer than that
-    with Wire(connect(forward.addr)) as wire:
+    with clock.without_expiry():
+        file.write_text(token(exp=soon(2)))
+        wire = Wire(connect(forward.addr))
         wire.send(b"ping")
         number = wire.read_exact(4)
         file.write_text(token())
+    with wire:
         node.wait_line(lambda line: line["msg"] == "client token expired")
         wire.send(b"pong")
         assert wire.read_exact(4) == number

@@ -28,8 +28,8 @@ def echo_upgrade(conn, head):
 class Stage:
     """A node, an agent whose token expires soon, and an upgraded connection through both."""
 
-    def __init__(self, piko, service, *flags, lifetime=5):
-        self.node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", "--grace-period", "1s", *FULL)
+    def __init__(self, piko, service, *flags, lifetime=5, env=None):
+        self.node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", "--grace-period", "1s", *FULL, env=env)
         self.path, self.expiry = piko.directory / "agent.token", soon(lifetime)
         self.write(endpoints("web", sub="till", jti="first", exp=self.expiry))
         self.agent = piko.agent(
@@ -72,11 +72,15 @@ def test_a_stream_outlives_two_tokens_and_ends_with_the_third(piko, echoing):
 @pytest.mark.parametrize(
     "flags", [pytest.param([], marks=pytest.mark.slow), ["--connect.share"]], ids=["alone", "shared"]
 )
-def test_a_renewed_tunnel_ends_with_the_revocation_of_the_new_token_only(piko, echoing, flags):
-    stage = Stage(piko, echoing, *flags)
-    with stage.client:
+def test_a_renewed_tunnel_ends_with_the_revocation_of_the_new_token_only(piko, echoing, clock, flags):
+    with clock.without_expiry() as advance:
+        stopped = time.time()
+        stage = Stage(piko, echoing, *flags, env=clock.env)
         stage.write(endpoints("web", sub="till", jti="second"))
+        # The node asks for a new token when half of the remaining time has passed.
+        advance(stage.expiry - 1 - stopped)
         stage.node.wait_line(lambda line: line["msg"] == RENEWED)
+    with stage.client:
         assert revoke(piko, stage.node, "first").child.returncode == 0
         assert stage.echoes_after(stage.expiry)
         assert revoke(piko, stage.node, "second").child.returncode == 0

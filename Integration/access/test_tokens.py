@@ -23,10 +23,10 @@ pytestmark = pytest.mark.usefixtures("own_tokens")
 class Guarded:
     """A node that requires tokens on its proxy port only, with an agent and its service."""
 
-    def __init__(self, directory, loops, *flags):
+    def __init__(self, directory, loops, *flags, env=None):
         self.piko = Piko(directory, loops, tokens=False)
         self.service = Service()
-        self.node = self.piko.server(*flags)
+        self.node = self.piko.server(*flags, env=env)
         self.piko.agent("http", self.node, "web", self.service.addr)
 
     def fetch(self, *fields, endpoint="web", **options):
@@ -72,8 +72,8 @@ def strict(tmp_path, loops):
     """Starts such a node with additional flags."""
     made = []
 
-    def make(*flags):
-        made.append(Guarded(tmp_path, loops, "--proxy.auth.hmac-secret-key", SECRET, *flags))
+    def make(*flags, env=None):
+        made.append(Guarded(tmp_path, loops, "--proxy.auth.hmac-secret-key", SECRET, *flags, env=env))
         return made[-1]
 
     yield make
@@ -228,21 +228,24 @@ def test_clients_that_leave_during_token_verification_leak_nothing(guarded):
     assert guarded.fetch(bearer(token())).body == b"hello"
 
 
-def test_a_token_that_expires_closes_the_port_to_the_same_connection(strict):
-    guarded = strict("--proxy.auth.leeway", "0s")
-    field = bearer(token(exp=soon(3)))
+def test_a_token_that_expires_closes_the_port_to_the_same_connection(strict, clock):
+    guarded = strict("--proxy.auth.leeway", "0s", env=clock.env)
     with guarded.client() as client:
-        assert client.request("web", headers=[field]).response().status == 200
+        with clock.without_expiry():
+            field = bearer(token(exp=soon(2)))
+            assert client.request("web", headers=[field]).response().status == 200
         eventually(lambda: client.request("web", headers=[field]).response().status == 401)
     assert told(guarded.fetch(field)) == (401, "expired token")
 
 
-def test_a_clock_that_differs_by_half_a_minute_does_no_harm(strict):
-    lenient = strict()
-    assert lenient.fetch(bearer(token(exp=soon(-20)))).status == 200
-    assert lenient.fetch(bearer(token(nbf=soon(20)))).status == 200
-    assert told(lenient.fetch(bearer(token(exp=soon(-40))))) == (401, "expired token")
-    assert told(lenient.fetch(bearer(token(nbf=soon(40))))) == (401, "invalid token")
+def test_a_clock_that_differs_by_half_a_minute_does_no_harm(strict, clock):
+    lenient = strict(env=clock.env)
+    with clock.without_expiry():
+        now = soon(0)
+        assert lenient.fetch(bearer(token(exp=now - 20))).status == 200
+        assert lenient.fetch(bearer(token(nbf=now + 20))).status == 200
+        assert told(lenient.fetch(bearer(token(exp=now - 40)))) == (401, "expired token")
+        assert told(lenient.fetch(bearer(token(nbf=now + 40)))) == (401, "invalid token")
 
 
 def test_audience_and_issuer_are_checked_where_they_are_configured(strict):

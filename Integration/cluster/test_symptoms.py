@@ -273,8 +273,8 @@ def test_the_address_of_a_caller_outside_the_allowlist_is_named(piko):
     assert "127.0.0.3" in found["why"]
 
 
-def test_only_refusals_of_known_callers_are_listed_and_those_of_the_main_one_are_critical(piko):
-    server = Server(piko, "one", proxy={"auth": {"hmac_secret_key": OLD, "leeway": "0s"}})
+def test_only_refusals_of_known_callers_are_listed_and_those_of_the_main_one_are_critical(piko, clock):
+    server = Server(piko, "one", env=clock.env, proxy={"auth": {"hmac_secret_key": OLD, "leeway": "0s"}})
     node = server.node
 
     def send(held, count, endpoint="web"):
@@ -283,8 +283,9 @@ def test_only_refusals_of_known_callers_are_listed_and_those_of_the_main_one_are
     with server.tunnel(token({"sub": "web"}, OLD)):
         backend, cron, fired = (token({"sub": name}, OLD) for name in ("backend", "cron", "fired"))
         assert send(backend, 10) == send(fired, 1) == send(cron, 1) == {200}
-        brief = token({"sub": "brief", "exp": soon(4)}, OLD)
-        assert send(brief, 1) == {200}
+        with clock.without_expiry():
+            brief = token({"sub": "brief", "exp": soon(4)}, OLD)
+            assert send(brief, 1) == {200}
         server.command("revoke", "fired")
         for stranger in (fired, token({"sub": "backend"}, NEW), token({"sub": "backend", "exp": 1}, OLD)):
             assert send(stranger, 10) == {401}

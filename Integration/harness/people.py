@@ -2,12 +2,14 @@
 # People at the command line: a server where they log in with the provider of the tests, and a home for each of them,
 # with a browser that `piko login` opens.
 
+import contextlib
 import html
+import mmap
 import os
 import pathlib
 import re
-import struct
 import subprocess
+import time
 import unittest.mock
 
 from peer import tls
@@ -24,17 +26,44 @@ KEY = ec_key()
 
 
 class Clock:
-    """The server's clock: `set` says by how many seconds it is ahead."""
+    """The clocks of the processes that get `env`. `set` says by how many seconds their wall clock is ahead.
+
+    A step that must precede an expiry or a timeout runs while a clock is stopped, so it may take any time. After the
+    block, the clock jumps to the real time."""
+
+    AHEAD, WALL_STOP, MONOTONIC_STOP = range(3)  # the fields of `settings` in clock.c
 
     def __init__(self, directory):
         library, self.file = directory / "clock.so", directory / "clock"
         subprocess.run(["clang", "-shared", "-fPIC", "-O1", SOURCE, "-o", library], check=True)
-        self.file.write_bytes(bytes(8))
+        self.file.write_bytes(bytes(24))
+        with open(self.file, "r+b") as file:
+            self.settings = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
         self.env = {"LD_PRELOAD": str(library), "CLOCK_AHEAD": str(self.file)}
 
     def set(self, seconds):
-        with open(self.file, "r+b") as file:
-            file.write(struct.pack("q", seconds))
+        self.settings[self.AHEAD] = seconds
+
+    def without_expiry(self):
+        """A block in which the wall clock is stopped, so no token expires."""
+        return self._stopped(self.WALL_STOP, time.time_ns())
+
+    def without_timeouts(self):
+        """A block in which the monotonic clock is stopped, so no timer fires."""
+        return self._stopped(self.MONOTONIC_STOP, time.monotonic_ns())
+
+    @contextlib.contextmanager
+    def _stopped(self, field, now):
+        """Yields a function that lets the clock run for some seconds more. It does not wait for them."""
+
+        def advance(seconds):
+            self.settings[field] += int(seconds * 1e9)
+
+        self.settings[field] = now
+        try:
+            yield advance
+        finally:
+            self.settings[field] = 0
 
 
 class Office:

@@ -99,13 +99,16 @@ def test_a_lane_without_a_subject_needs_a_token_for_the_endpoint(piko):
 
 
 @pytest.mark.parametrize("cause", ["revocation", "expiry"])
-def test_lanes_close_with_a_tunnel_whose_token_is_no_longer_valid(piko, cause):
-    node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", *QUICK)
-    own, lasting = bearer(token(sub="till", exp=soon(5 if cause == "expiry" else 600))), bearer(token(sub="till"))
-    with FakeAgent(node.upstream, "web", echo, headers=[OFFER, own]) as agent:
+def test_lanes_close_with_a_tunnel_whose_token_is_no_longer_valid(piko, clock, cause):
+    node = piko.server(*GUARDS, "--upstream.auth.leeway", "0s", *QUICK, env=clock.env)
+    with clock.without_expiry():
+        own, lasting = bearer(token(sub="till", exp=soon(2 if cause == "expiry" else 600))), bearer(token(sub="till"))
+        agent = FakeAgent(node.upstream, "web", echo, headers=[OFFER, own])
         secret = secret_of(agent)
-        with dial_lane(node, secret, own) as first, dial_lane(node, secret, lasting) as second:
-            first.send(HELLO)
+        first, second = dial_lane(node, secret, own), dial_lane(node, secret, lasting)
+        first.send(HELLO)
+    with agent:
+        with first, second:
             if cause == "revocation":
                 revoke(piko, node, "till")
             assert (next_frame(first), next_frame(second)) == (None, None)
