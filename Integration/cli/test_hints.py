@@ -48,12 +48,12 @@ def without_upgrade(addr: str) -> Service:
     return Service(relay, raw=True)
 
 
-def test_a_forward_blames_no_firewall_for_a_node_that_has_stopped_responding(piko):
+def test_a_forward_blames_no_firewall_for_a_node_that_has_stopped_responding(piko, clock):
     node = piko.server()
     with Service(lambda conn: conn.send(b"hello"), raw=True) as database:
         piko.agent("tcp", node, "db", database.addr)
-        forward = piko.forward(node, "db", "--connect.timeout", "2s")
-        with Wire(connect(forward.addr)) as client:
+        forward = piko.forward(node, "db", "--connect.timeout", "2s", env=clock.env)
+        with clock.without_timeouts(), Wire(connect(forward.addr)) as client:
             assert client.read_to_end() == b"hello"
         node.wait_line(lambda line: line["msg"] == "connection")
 

@@ -240,7 +240,7 @@ def test_a_missing_file_changes_nothing(told, server):
     )
 
 
-def test_sighup_changes_the_listeners_of_an_agent(piko, told, held):
+def test_sighup_changes_the_listeners_of_an_agent(piko, told, held, clock):
     node = piko.server()
     text = "listeners:\n  - {{endpoint_id: web, addr: '{addr}', timeout: {timeout}}}\n"
     told.write(text.format(addr=held.addr, timeout="20s"))
@@ -248,11 +248,16 @@ def test_sighup_changes_the_listeners_of_an_agent(piko, told, held):
         PikoProcess,
         "agent",
         piko.looped("agent", "start", "--config.path", told.path, "--connect.url", node.upstream_url, *piko.dialling),
+        env=clock.env,
     )
-    eventually(lambda: node.listeners("web") == 1, 10)
+    eventually(lambda: node.listeners("web") == 1)
     assert fetch(node.proxy, "web", "/").status == 200
     assert told.reload(text.format(addr=held.addr, timeout="200ms"))["applied"] == "listeners[0].timeout"
-    assert fetch(node.proxy, "web", "/held").status == 504
+    with Client(node.proxy) as client:
+        with clock.without_timeouts():
+            client.request("web", "/held")
+            held.request()  # otherwise the wait for the next request could return this one
+        assert client.response().status == 504
     connected = len([line for line in node.lines() if line["msg"] == "upstream connected"])
     both = text.format(addr=held.addr, timeout="20s") + f"  - {{endpoint_id: other, addr: '{held.addr}'}}\n"
     assert set(told.reload(both)["applied"].split(", ")) == {"listeners"}

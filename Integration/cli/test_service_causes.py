@@ -84,12 +84,13 @@ def test_a_tcp_client_gets_the_cause_of_a_failed_dial(place, piko, tmp_path, add
         assert cause in tcp_refusal(node)
 
 
-def test_a_tcp_client_gets_the_cause_of_the_first_timeout_at_a_sticky_agent(piko):
+def test_a_tcp_client_gets_the_cause_of_the_first_timeout_at_a_sticky_agent(piko, clock):
     """After one failure, such an agent still reports a healthy service."""
     node = piko.server(*AUTH)
     with Service(mirror, raw=True) as service:
-        piko.agent("tcp", node, "db", service.addr, "--sticky", "--timeout", "1s")
-        assert is_served(piko.forward(node, "db", *AS_ANN).addr)
+        piko.agent("tcp", node, "db", service.addr, "--sticky", "--timeout", "1s", env=clock.env)
+        with clock.without_timeouts():
+            assert is_served(piko.forward(node, "db", *AS_ANN).addr)
         drop_packets(service.listener)
         assert "connecting to the service timed out" in tcp_refusal(node)
 

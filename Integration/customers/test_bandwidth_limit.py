@@ -39,13 +39,13 @@ def send_noise(conn, head):
 class Limited:
     """An agent with one listener, whose limit a reload changes. Clients connect to `addr`."""
 
-    def __init__(self, piko, node, service, limit, protocol="http", url=None, grace="1s", **keys):
+    def __init__(self, piko, node, service, limit, protocol="http", url=None, grace="1s", env=None, **keys):
         self.file, self.metrics = piko.directory / "agent.yaml", f"127.0.0.1:{free_port()}"
         self.listener = {"endpoint_id": "web", "addr": service, "protocol": protocol, **keys}
         self.write(limit)
         flags = ["--config.path", self.file, "--connect.url", url or node.upstream_url, "--grace-period", grace,
                  "--server.enabled", "--server.bind-addr", self.metrics, *piko.dialling]
-        self.agent = piko.start(PikoProcess, "agent", piko.looped("agent", "start", *flags))
+        self.agent = piko.start(PikoProcess, "agent", piko.looped("agent", "start", *flags), env=env)
         piko.until(self.agent, lambda: node.listeners("web"))
         self.addr = node.proxy if protocol == "http" else piko.forward(node, "web", "--grace-period", "1s").addr
 
@@ -148,9 +148,18 @@ def test_uploads_and_health_checks_do_not_wait(piko, noise):
     assert limited.waited() < 1 and "the service is ill" not in limited.agent.log
 
 
-def test_waiting_is_no_timeout_of_the_service(piko, noise):
-    limited = Limited(piko, piko.server(), noise, "80kbit", timeout="1s")
-    assert limited.seconds_to_fetch(1_000, count=25, at_once=25) > 2
+def test_waiting_is_no_timeout_of_the_service(piko, service, clock):
+    def respond(conn, head):
+        send_noise(conn, head)
+        conn.service.requests.put(head)
+
+    limited = Limited(piko, piko.server(), service.fresh(respond).addr, "80kbit", env=clock.env, timeout="1s")
+    with concurrent.futures.ThreadPoolExecutor(1) as background:
+        with clock.without_timeouts():
+            seconds = background.submit(limited.seconds_to_fetch, 1_000, count=25, at_once=25)
+            for _ in range(25):
+                service.request()
+        assert seconds.result() > 2
 
 
 @pytest.mark.parametrize("protocol", ["http", "tcp"])

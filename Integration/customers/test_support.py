@@ -53,11 +53,11 @@ def cluster(piko, count, **sections):
     return servers
 
 
-def add(server, name, protocol, addr, connect=None, prefix=(), **settings):
+def add(server, name, protocol, addr, connect=None, prefix=(), env=None, **settings):
     """Starts an agent of the tenant, whose endpoint has the same name."""
     connect = {"token": Backend(server.node).add(name), **(connect or {})}
     listener = {"endpoint_id": name, "protocol": protocol, "addr": addr, **settings}
-    return Customer(server.piko, server.node.upstream_url, [listener], connect=connect).start(prefix=prefix)
+    return Customer(server.piko, server.node.upstream_url, [listener], connect=connect).start(prefix=prefix, env=env)
 
 
 def attempt(node, name, protocol, target):
@@ -207,13 +207,14 @@ def test_every_node_names_the_faults_of_ten_customers(stack, vendor, database, a
     page.picture("support-problems")
 
 
-def test_a_session_waits_for_one_dial_timeout_of_an_agent(piko, vendor, authority, database):
+def test_a_session_waits_for_one_dial_timeout_of_an_agent(piko, vendor, authority, database, clock):
     servers, through_ingress = vendor
-    customer = add(servers[0], "acme", "network", database.addr, through_ingress, timeout="1s")
+    customer = add(servers[0], "acme", "network", database.addr, through_ingress, env=clock.env, timeout="1s")
     wait_for_two_tunnels(servers, "acme")
     trust = ["--connect.tls.root-cas", authority.roots]
     forward, (addr,) = start_forward(piko, through_ingress["url"], database.addr, "acme", flags=trust)
-    assert is_served(addr)
+    with clock.without_timeouts():
+        assert is_served(addr)
 
     drop_packets(database.listener)
     assert not any(is_served(addr) for _ in range(4))

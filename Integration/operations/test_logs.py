@@ -81,11 +81,13 @@ REFUSED = [
 
 
 @pytest.mark.parametrize("head, status, method, path", REFUSED, ids=[str(number) for number in range(len(REFUSED))])
-def test_a_refused_head_is_logged_and_counted(piko, head, status, method, path):
+def test_a_refused_head_is_logged_and_counted(piko, clock, head, status, method, path):
     timeout = "2s" if status == 408 else "10m"
-    node = piko.server("--proxy.http.max-header-bytes", "4096", "--proxy.http.read-header-timeout", timeout)
-    with Wire(connect(node.proxy)) as wire:
+    node = piko.server("--proxy.http.max-header-bytes", "4096", "--proxy.http.read-header-timeout", timeout, env=clock.env)
+    with clock.without_timeouts():
+        wire = Wire(connect(node.proxy))
         wire.send(head)
+    with wire:
         assert wire.read_to_end().startswith(b"HTTP/1.1 %d " % status)
     request = node.wait_line(lambda line: line.get("msg") == "request")["request"]
     assert (request["status"], request["method"], request["path"]) == (status, method, path)

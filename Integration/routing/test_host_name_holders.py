@@ -11,7 +11,6 @@ from peer.service import reply
 
 pytestmark = [pytest.mark.usefixtures("own_tokens"), pytest.mark.tokenless("the tests make their own tokens")]
 ORDERS = pytest.mark.parametrize("first, second", [("Shop", "shop"), ("shop", "Shop"), ("Shop", "SHOP")])
-PROXY = {"queue_timeout": "2s"}
 
 
 def serve(server, endpoint, subject="ann"):
@@ -51,7 +50,7 @@ def test_the_host_name_stays_with_the_first_on_all_nodes_and_both_have_their_exa
 
 @ORDERS
 def test_the_second_gets_the_host_name_only_while_the_first_stays_away(piko, first, second):
-    server = Server(piko, "one", proxy=PROXY)
+    server = Server(piko, "one", proxy={"queue_timeout": "10m"})
     leaving = serve(server, first)
     with serve(server, second):
         leaving.close()
@@ -59,7 +58,8 @@ def test_the_second_gets_the_host_name_only_while_the_first_stays_away(piko, fir
         with request(server) as waiting, serve(server, first):
             assert waiting.response().body.decode() == first
 
-        eventually(lambda: holder(server) == second, 20)
+        server.configure(proxy={"queue_timeout": "2s"})
+        eventually(lambda: holder(server) == second)
         with serve(server, first):
             assert holder(server) == first
 

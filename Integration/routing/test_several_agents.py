@@ -89,10 +89,11 @@ def test_a_blocked_agent_goes_last_although_its_clients_give_up_first(piko):
             post(node.proxy, timeout=5)
 
 
-def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko):
+def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko, clock):
     nodes = piko.servers(2, QUICK_STOP)
     with Service(closing_echo) as service, FakeBalancer(*(node.upstream for node in nodes)) as balancer:
-        agent = piko.agent("http", f"{piko.scheme}://{balancer.addr}", "shop", service.addr, "--timeout", "1s")
+        url = f"{piko.scheme}://{balancer.addr}"
+        agent = piko.agent("http", url, "shop", service.addr, "--timeout", "1s", env=clock.env)
         for node in nodes:
             piko.until(node, knows(node, 2))
         drop_packets(service.listener)
@@ -102,7 +103,8 @@ def test_the_only_agent_keeps_getting_requests_and_dials_once_for_each(piko):
             assert response.get("x-piko-refused") is None and response.get("x-piko-search") is None
 
         service.listener.setsockopt(socket.SOL_SOCKET, DETACH_FILTER, 0)
-        post(nodes[0].proxy)
+        with clock.without_timeouts():
+            post(nodes[0].proxy)
         agent.stop()
     assert failed_dials(agent) == 2
 

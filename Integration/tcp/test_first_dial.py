@@ -57,15 +57,16 @@ def test_a_client_waits_for_one_timeout_and_the_agent_logs_no_reset(piko, databa
     assert dials(agent) == 1
 
 
-def test_a_connection_that_was_upgraded_early_carries_no_further_request(piko, database):
+def test_a_connection_that_was_upgraded_early_carries_no_further_request(piko, database, clock):
     node = piko.server()
-    piko.agent("tcp", node, "db", database.addr, "--timeout", "3s")
+    piko.agent("tcp", node, "db", database.addr, "--timeout", "3s", env=clock.env)
     drop_packets(database.listener)
     request = head_bytes("GET /_piko/v1/tcp/db HTTP/1.1", [("Host", "localhost"), *UPGRADE, ("x-piko-heartbeat", "1")])
     with Wire(connect(node.proxy, 30)) as client:
-        client.send(request)
-        assert client.read_until(b"\r\n\r\n").startswith(b"HTTP/1.1 101")
-        client.send(request)
+        with clock.without_timeouts():
+            client.send(request)
+            assert client.read_until(b"\r\n\r\n").startswith(b"HTTP/1.1 101")
+            client.send(request)
         frame = client.read_to_end().lstrip(b"\x8a\0")
     assert frame[:4] == b"\x82\x7e" + len(frame[4:]).to_bytes(2)
     assert frame[4:].startswith(b"HTTP/1.1 50") and frame.count(b"HTTP/1.1") == 1

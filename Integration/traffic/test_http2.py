@@ -351,13 +351,14 @@ def test_a_bidirectional_grpc_stream_answers_each_message_at_once(channel):
     assert number == 19
 
 
-def idle_stream(piko, calls, timeout, seconds):
+def idle_stream(piko, calls, clock, timeout, seconds):
     """Timeouts of servers and agents do not end an idle stream. Both sides ping every ten seconds, the most that
     grpcio allows."""
-    node = piko.server("--proxy.timeout", timeout, "--proxy.http.idle-timeout", timeout)
+    node = piko.server("--proxy.timeout", timeout, "--proxy.http.idle-timeout", timeout, env=clock.env)
     if node.scheme == "https" or piko.tokens:
         pytest.skip("grpcio would need the test's certificate")
-    piko.agent("http", node, "web", f"127.0.0.1:{calls.port}", "--upstream-protocol", "h2c", "--timeout", timeout)
+    flags = "--upstream-protocol", "h2c", "--timeout", timeout
+    piko.agent("http", node, "web", f"127.0.0.1:{calls.port}", *flags, env=clock.env)
     resume = threading.Event()
 
     def messages():
@@ -366,32 +367,34 @@ def idle_stream(piko, calls, timeout, seconds):
         yield b"after"
 
     with grpc.insecure_channel(node.proxy, [("grpc.default_authority", "web.example.com"), *PINGS]) as channel:
-        answers = channel.stream_stream("/test/stream_stream")(messages())
-        assert next(answers) == b"before"
+        with clock.without_timeouts():
+            answers = channel.stream_stream("/test/stream_stream")(messages())
+            assert next(answers) == b"before"
         time.sleep(seconds)  # idle time is what is tested
         resume.set()
         assert list(answers) == [b"after"]
 
 
-def test_an_idle_grpc_stream_outlives_the_timeouts_for_http(piko, calls):
-    idle_stream(piko, calls, "2s", 3)
+def test_an_idle_grpc_stream_outlives_the_timeouts_for_http(piko, calls, clock):
+    idle_stream(piko, calls, clock, "2s", 3)
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_a_grpc_stream_with_pings_may_be_idle_for_minutes(piko, calls):
-    idle_stream(piko, calls, "3s", 130)
+def test_a_grpc_stream_with_pings_may_be_idle_for_minutes(piko, calls, clock):
+    idle_stream(piko, calls, clock, "3s", 130)
 
 
-def test_a_grpc_client_may_pause_between_its_messages_but_not_within_one(piko):
-    node = piko.server("--proxy.http.idle-timeout", "2s")
+def test_a_grpc_client_may_pause_between_its_messages_but_not_within_one(piko, clock):
+    node = piko.server("--proxy.http.idle-timeout", "2s", env=clock.env)
     with HTTP2Service(lambda request: [[(":status", "200")], request.body]) as service:
         piko.agent("http", node, "web", f"127.0.0.1:{service.port}", "--upstream-protocol", "h2c")
-        browser = Browser(piko, node)
         fields = {"content-type": "application/grpc", "te": "trailers"}
-        whole, half = (browser.request("POST", "/", fields, end=False) for _ in range(2))
-        browser.send(whole, b"\0\0\0\0\2hi")
-        browser.send(half, b"\0\0\0\0\2h")
+        with clock.without_timeouts():
+            browser = Browser(piko, node)
+            whole, half = (browser.request("POST", "/", fields, end=False) for _ in range(2))
+            browser.send(whole, b"\0\0\0\0\2hi")
+            browser.send(half, b"\0\0\0\0\2h")
         assert browser.wait(lambda event: isinstance(event, h2.events.StreamReset)).stream_id == half
         browser.state.end_stream(whole)
         assert browser.wait(lambda event: isinstance(event, h2.events.ResponseReceived)).stream_id == whole

@@ -40,14 +40,9 @@ def request_block(piko):
 
 
 @pytest.fixture
-def header_timeout():
-    return "2s"
-
-
-@pytest.fixture
-def served(piko, service, header_timeout):
+def served(piko, service):
     """A node whose other clients are served before and after the attack."""
-    node = piko.server("--proxy.http.read-header-timeout", header_timeout)
+    node = piko.server("--proxy.http.read-header-timeout", "1m")  # a busy node can pause within a head for seconds
     piko.agent("http", node, "web", service.addr)
     with Client(node.proxy) as other:
         assert other.request("web").response().status == 200
@@ -81,7 +76,6 @@ FLOODS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", FLOODS)
-@pytest.mark.parametrize("header_timeout", ["1m"])  # a busy node can pause within a head for over 2 s
 def test_a_flood_of_frames_ends_the_connection(served, request_block, kind):
     with HTTP2Client(served) as client:
         assert client.flood(FLOODS[kind](request_block)) in ("end", "reset")
@@ -191,11 +185,19 @@ def test_a_small_head_that_becomes_huge_ends_the_connection(served, request_bloc
     assert allocated(served.pid) - before < 16 * MEBI
 
 
-def test_a_head_that_never_ends_times_out(served, request_block):
-    with HTTP2Client(served) as client:
+def test_a_head_that_never_ends_times_out(piko, service, clock, request_block):
+    node = piko.server("--proxy.http.read-header-timeout", "2s", env=clock.env)
+    piko.agent("http", node, "web", service.addr)
+    with clock.without_timeouts():
+        other = Client(node.proxy)
+        assert other.request("web").response().status == 200
+        client = HTTP2Client(node)
         client.send(frame(HEADERS, 1, request_block))
+    with other, client:
         client.read_to_end()
-    errors(served, "timeout")
+        errors(node, "timeout")
+        with clock.without_timeouts():
+            assert other.request("web").response().status == fetch(node.proxy, "web").status == 200
 
 
 @pytest.mark.parametrize("ended_by", ["response", "reset"])

@@ -272,12 +272,18 @@ def test_an_agent_that_dials_the_port_for_clients_is_told_the_right_one(piko):
 
 
 @pytest.mark.parametrize("status, final", [(401, True), (404, True), (429, False), (503, False)])
-def test_with_connect_once_an_agent_exits_on_a_final_error_or_at_its_timeout(piko, service, status, final):
+def test_with_connect_once_an_agent_exits_on_a_final_error_or_at_its_timeout(piko, service, clock, status, final):
     with FakeCluster("a") as cluster:
         cluster.refuse("a", status, "not you")
         timeout = "10m" if final else "3s"
-        agent = piko.agent("http", cluster.url, "web", service.addr, "--connect.timeout", timeout, "--connect.once")
-        agent.checked = True
+        flags = "--connect.timeout", timeout, "--connect.once"
+        with clock.without_timeouts() as advance:
+            agent = piko.agent("http", cluster.url, "web", service.addr, *flags, env=clock.env)
+            agent.checked = True
+            if not final:
+                agent.wait_line(lambda line: line["msg"] == "not connected to server")
+                advance(2)  # past the first backoff
+                eventually(lambda: len(cluster.answers) > 1)
         assert agent.wait() == 1
         assert (len(cluster.answers) == 1) == final
         failed = next(line for line in agent.lines() if line["msg"] == "server not reached")

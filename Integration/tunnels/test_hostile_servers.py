@@ -336,17 +336,17 @@ def test_an_incomplete_frame_before_a_close_does_no_harm(arena):
     ],
     ids=["bare", "wrong-key", "200", "noise", "nothing", "long", "redirect"],
 )
-def test_an_invalid_response_to_the_dial_is_an_error_and_not_a_crash(piko, service, answer):
+def test_an_invalid_response_to_the_dial_is_an_error_and_not_a_crash(piko, service, clock, answer):
     def upgrade(wire):
         wire.read_until(b"\r\n\r\n")
         quietly(lambda: wire.send(answer))
         wire.close()
 
     with FakeServer(upgrade=upgrade) as server:
-        agent = piko.agent(
-            "http", server.url, "web", service.addr, "--connect.timeout", "2s", "--connect.once", wait=False
-        )
-        agent.checked = True
-        assert agent.wait(10) == 1  # at once, or after the timeout of the first dial
-        assert server.dials > 0
+        with clock.without_timeouts():
+            flags = "--connect.timeout", "2s", "--connect.once"
+            agent = piko.agent("http", server.url, "web", service.addr, *flags, wait=False, env=clock.env)
+            agent.checked = True
+            eventually(lambda: server.dials > 0)
+        assert agent.wait(PATIENCE) == 1  # at once, or after the timeout of the first dial
         agent.check()

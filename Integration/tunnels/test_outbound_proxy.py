@@ -13,9 +13,10 @@ import pytest
 from harness.certificates import Armour
 from harness.piko import Piko
 from harness.ports import free_port
+from harness.process import PikoProcess
 from harness.proxies import PASSWORD, USER, Microsocks, Squid, Tinyproxy
 from harness.tokens import Issuer, key_set, rsa_key
-from harness.usage import eventually
+from harness.usage import PATIENCE, eventually
 from peer.client import fetch
 from peer.service import reply
 from peer.wire import Wire, connect
@@ -330,6 +331,20 @@ class FakeProxy:
             connection.close()
 
 
+def run_until_the_deadline(piko, clock, proxy, is_silent=False):
+    """Runs an agent whose deadline passes only after the proxy has its request, and the agent the response, if any."""
+    command = ["agent", "http", "web", "1", "--connect.url", "http://somewhere.test:81", "--connect.proxy-url",
+               f"http://{proxy.addr}", "--connect.timeout", "2s", "--connect.once"]
+    with clock.without_timeouts():
+        agent = piko.start(PikoProcess, "agent", command, env=env(**clock.env))
+        agent.checked = True
+        eventually(lambda: proxy.heads)
+        if not is_silent:
+            agent.wait_line(lambda line: "error" in line)
+    agent.wait(PATIENCE)
+    return agent
+
+
 @pytest.mark.parametrize("answer, close, said", [
     (b"", False, "timed out"),
     (b"", True, "ended before the end of the message"),
@@ -338,22 +353,9 @@ class FakeProxy:
     (b"SSH-2.0-OpenSSH_9.2\r\n\r\n", False, "unexpected answer: no HTTP"),
     (b"HTTP/1.1 502 Bad Gateway\r\n\r\n", False, "refused with status 502: Bad Gateway"),
 ], ids=["silent", "closes", "half a head", "endless head", "other protocol", "502"])
-def test_an_invalid_proxy_response_is_limited_in_time_and_size_and_logged(piko, answer, close, said):
+def test_an_invalid_proxy_response_is_limited_in_time_and_size_and_logged(piko, clock, answer, close, said):
     with FakeProxy(answer, close=close) as proxy:
-        run = piko.run(
-            "agent",
-            "http",
-            "web",
-            "1",
-            "--connect.url",
-            "http://somewhere.test:81",
-            "--connect.proxy-url",
-            f"http://{proxy.addr}",
-            "--connect.timeout",
-            "2s",
-            env=env(),
-            timeout=15,
-        )
+        run = run_until_the_deadline(piko, clock, proxy, is_silent=said == "timed out")
         assert run.child.returncode == 1
         assert failure(run) == f"proxy {proxy.addr}: {said}"
         assert (
@@ -362,10 +364,9 @@ def test_an_invalid_proxy_response_is_limited_in_time_and_size_and_logged(piko, 
         )
 
 
-def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_proxys_error(piko):
+def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_proxys_error(piko, clock):
     with FakeProxy(b"HTTP/1.1 502 Bad Gateway\r\n\r\n", answers=1) as proxy:
-        run = piko.run("agent", "http", "web", "1", "--connect.url", "http://somewhere.test:81", "--connect.proxy-url",
-                       f"http://{proxy.addr}", "--connect.timeout", "2s", env=env(), timeout=15)
+        run = run_until_the_deadline(piko, clock, proxy)
         assert failure(run) == f"proxy {proxy.addr}: refused with status 502: Bad Gateway"
 
 
