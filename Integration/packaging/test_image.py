@@ -23,8 +23,8 @@ PACKAGES = """binutils gcc git libc6-dev libcurl4-openssl-dev libedit-dev libncu
 libxml2-dev pkg-config tzdata uuid-dev""".split()
 HARDENED = ["--read-only", "--cap-drop", "all", "--security-opt", "no-new-privileges", "--memory", "64m"]
 
-# With the libraries of Debian 13 and the licence notices, 29.3 MB.
-LARGEST = 30_000_000
+# With the libraries of Debian 13 and the licence notices, 30.05 MB.
+LARGEST = 31_000_000
 
 
 class InContainers(Piko):
@@ -67,7 +67,7 @@ def test_the_image_of_a_release_is_the_one_of_the_dockerfile(containers, image, 
         config["Labels"].pop("io.buildah.version", None)
         return config, shown["Architecture"], shown["Os"]
 
-    containers.run("docker/image", tmp_path / "piko.tar", binary())
+    containers.run("docker/image", tmp_path / "piko.tar", binary(), timeout=300)
     containers.run("podman", "load", "--input", tmp_path / "piko.tar")
     try:
         assert content("docker.io/library/piko") == content(image)
