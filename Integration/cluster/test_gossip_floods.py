@@ -133,7 +133,7 @@ def large_join(name, endpoints):
     return b"\x03\x00" + b"".join(msgpack.packb(part, use_bin_type=False) for part in parts)
 
 
-@pytest.mark.slow
+@pytest.mark.alone
 def test_health_checks_do_not_wait_for_a_large_join(piko):
     node = start(piko, "node")
     message = large_join("large", 170_000)

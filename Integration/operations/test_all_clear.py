@@ -29,7 +29,7 @@ def test_an_agent_logs_that_its_silent_tunnel_serves_again(piko, service):
         # A new tunnel can be faster than the resumption.
         for _ in range(4):
             link.forget()
-            eventually(lambda: fetch(node.proxy, "web").status == 200)
+            eventually(lambda: fetch(node.proxy, "web", timeout=60).status == 200)
             eventually(lambda: messages(agent, lost, resumed, "connected to server")[-1] != lost)
 
 

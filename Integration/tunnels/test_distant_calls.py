@@ -101,7 +101,7 @@ def seconds_on_a_new_connection(addr, up, down):
 
 
 @pytest.mark.insecure
-@pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.namespaces
 @pytest.mark.parametrize(("up", "down", "limit"), [(5_000_000, 0, 5.5), (0, 5_000_000, 4.5)])
 def test_a_new_session_of_a_forward_borrows_the_window_of_earlier_ones(piko, site, up, down, limit):
@@ -175,7 +175,7 @@ def test_the_debug_log_shows_loans(piko, site):
 
 
 @pytest.mark.insecure
-@pytest.mark.slow
+@pytest.mark.alone
 @pytest.mark.namespaces
 @pytest.mark.parametrize(
     ("site", "size", "warnings"),
