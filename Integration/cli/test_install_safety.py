@@ -115,3 +115,7 @@ def test_a_listener_skips_the_verification_only_of_the_service_that_it_was_told_
     assert skips(second, skip) and not skips(first, "--unset", "tls.insecure_skip_verify")
     assert skips(first, skip) and not skips(str(free_port()))
     assert skips(first, skip) and not skips(first, "--tls.root-cas", authority.roots)
+
+    # The setting also applies to a health check.
+    assert skips(str(free_port()), skip, "--health", f"{first}/health", "--unset", "tls.root_cas")
+    assert f"repeat {skip}" in machine.piko("agent", "install", "http", "web", free_port()).stderr

@@ -40,7 +40,9 @@ extension InstalledService {
         let skip: String = "tls.insecure_skip_verify"
         let hasBundle: Bool = listener.value(at: "tls.root_cas")?.text?.isEmpty == false
         let hasMoved: Bool = Self.serviceAddress(old["addr"]?.text ?? "") != Self.serviceAddress(address)
-        if hasBundle || hasMoved && !address.lowercased().hasPrefix("https://") { kept.removeAll { $0.path == skip } }
+        let health: String = listener["health"]?.text ?? kept.first { $0.path == "health" }?.node.text ?? ""
+        let usesTLS: Bool = [address, health].contains { $0.lowercased().hasPrefix("https://") }
+        if hasBundle || hasMoved && !usesTLS { kept.removeAll { $0.path == skip } }
         if hasMoved, kept.contains(where: { $0.path == skip && Self.isTrue($0.node) }) {
             throw Self.refusalToKeep(skip, of: "address")
         }
