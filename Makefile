@@ -27,6 +27,8 @@ IS_INCREMENTAL := $(shell grep -sL -e -wmo .build/tests/debug.yaml)
 TESTS := --scratch-path .build/tests $(if $(IS_INCREMENTAL),,$(WHOLE_MODULES))
 # The XCTest half of a test run has no tests here.
 TEST := $(SWIFT) test --build-system native --quiet --disable-xctest $(DEBUG)
+# These run in a process of their own: their tasks would wait behind the simulations until a dial times out.
+SDK_TESTS := '^PikoTests\.'
 # UBSan reaches the C targets only, through -Xcc; its runtime is part of ASan's.
 UBSAN := -Xcc -fsanitize=undefined -Xcc -fno-sanitize-recover=undefined
 ASAN := --sanitize=address $(UBSAN) --scratch-path .build-asan $(WHOLE_MODULES)
@@ -132,7 +134,8 @@ check:
 unit:
 	$(call section,unit tests)
 	$(call compile,pikoPackageTests)
-	@$(TEST) $(TESTS) --skip-build $(if $(FILTER),--filter '$(FILTER)')
+	@$(TEST) $(TESTS) --skip-build $(if $(FILTER),--filter '$(FILTER)',--skip $(SDK_TESTS))
+	@$(if $(FILTER),,$(TEST) $(TESTS) --skip-build --filter $(SDK_TESTS))
 
 engine:
 	$(call section,the C engine under AddressSanitizer and UndefinedBehaviorSanitizer)
@@ -189,7 +192,8 @@ sanitizers:
 asan:
 	$(call section,unit tests under AddressSanitizer and UndefinedBehaviorSanitizer)
 	$(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(ASAN)
-	UBSAN_OPTIONS=print_stacktrace=1 $(TEST) $(ASAN) --skip-build
+	UBSAN_OPTIONS=print_stacktrace=1 $(TEST) $(ASAN) --skip-build --skip $(SDK_TESTS)
+	UBSAN_OPTIONS=print_stacktrace=1 $(TEST) $(ASAN) --skip-build --filter $(SDK_TESTS)
 tsan:
 	$(call section,the engine under ThreadSanitizer)
 	PIKO_TEST_TARGET=PikoEngineTests $(BUILD) --quiet --product pikoPackageTests $(DEBUG) $(TSAN)
