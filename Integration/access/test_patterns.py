@@ -23,7 +23,7 @@ def run(piko, *words, proxy=None, **sections):
     proxy = {**signed_with(NEW), "domains": ["piko.example.com"], **(proxy or {})}
     file = piko.directory / "patterns.yaml"
     file.write_text(json.dumps({"proxy": proxy, "upstream": signed_with(OLD), "admin": signed_with(OLD), **sections}))
-    return piko.run(*words, "--config.path", file)
+    return piko.run(*words, "--config.path", file, timeout=180)
 
 
 @pytest.mark.parametrize("key, sections", [

@@ -171,15 +171,16 @@ def test_an_endpoint_shows_the_protocol_and_bytes_of_a_session_that_is_still_ope
 
 
 @pytest.mark.plain("4,096 handshakes in a row take minutes on a busy machine")
-def test_requests_beyond_the_queue_limit_fail_at_once_and_the_limit_is_reported(piko):
+def test_requests_beyond_the_queue_limit_fail_at_once_and_the_limit_is_reported(piko, clock):
     piko.loops = 4
-    node = piko.server("--proxy.queue-timeout", "5m")
+    node = piko.server("--proxy.queue-timeout", "5m", env=clock.env)
     with FakeAgent(node.upstream, "shop"):
         eventually(lambda: node.listeners("shop"))
     eventually(lambda: not node.listeners("shop"))
-    waiting = [Client(node.proxy, 60).request("shop") for _ in range(4096)]
-    node.counts("piko_proxy_requests_in_flight", 4096)
-    assert fetch(node.proxy, "shop").status == 502
+    with clock.without_timeouts():
+        waiting = [Client(node.proxy, 60).request("shop") for _ in range(4096)]
+        node.counts("piko_proxy_requests_in_flight", 4096)
+        assert fetch(node.proxy, "shop").status == 502
     line = node.wait_line(lambda line: line["msg"] == "limit reached")
     assert (line["limit"], line["value"]) == ("queued_requests_per_client", 4096)
     assert node.metric('piko_limits_reached_total{limit="queued_requests_per_client"}') == 1
