@@ -102,7 +102,7 @@ enum DatabaseTool {
             if hasPlaceholder || !ports.isEmpty || isDefault { return nil }
             // The tools refuse a --host that is spelled differently from the host in the file's URI.
             if address.port != 0, !arguments.values(of: "--config").isEmpty {
-                return "may not use the endpoint: name the forward's address in its file, and add --port {port}"
+                return "might not use the endpoint: name the forward's address in its file, and add --port {port}"
             }
             return "would use the database of this machine, not the endpoint: "
                 + "add the options --host {host} --port {port}"
