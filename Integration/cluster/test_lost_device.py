@@ -57,8 +57,8 @@ def cluster(piko, tmp_path, monkeypatch):
         cluster = Cluster(piko, place, SIZE, [*GUARDS, *keys("0b" * 32), "--grace-period", "2s"])
         cluster.start()
         yield cluster
-    finally:
         piko.stop()
+    finally:
         place.close()
 
 
