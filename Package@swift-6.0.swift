@@ -99,3 +99,8 @@ let package = Package(
     swiftLanguageModes: [.v5],
     cLanguageStandard: .gnu11
 )
+
+// Swift 5 mode would pass a trailing closure to the last parameter that fits, and Swift 6 mode passes it to the first.
+for target in package.targets where target.type != .system {
+    target.swiftSettings = [.enableUpcomingFeature("ForwardTrailingClosures")]
+}

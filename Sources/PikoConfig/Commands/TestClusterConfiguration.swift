@@ -36,13 +36,14 @@ public struct TestClusterConfiguration: Equatable, Sendable {
                 "churn.interval", \.churnInterval, .duration,
                 "Interval at which a new node replaces the oldest one. 0 disables it."),
         ]
-        return own.live()
-            + [balancer("proxy", \.proxy, for: "clients"), balancer("upstream", \.upstream, for: "agents")]
-            + [balancer("admin", \.admin, for: "metrics, health and status")]
-            + SharedKeys.engine.under("engine", \.engine)
-            + SharedKeys.log.under("log", \.log)
-            + [SharedKeys.gracePeriod(\.gracePeriod)]
-            + [SharedKeys.insecure(\Self.insecure, "Allow addresses that other machines reach, and any host name.")]
+        var keys: [ConfigurationKey<Self>] = own.live()
+        keys += [balancer("proxy", \.proxy, for: "clients"), balancer("upstream", \.upstream, for: "agents")]
+        keys.append(balancer("admin", \.admin, for: "metrics, health and status"))
+        keys += SharedKeys.engine.under("engine", \.engine)
+        keys += SharedKeys.log.under("log", \.log)
+        keys.append(SharedKeys.gracePeriod(\.gracePeriod))
+        keys.append(SharedKeys.insecure(\.insecure, "Allow addresses that other machines reach, and any host name."))
+        return keys
     }
 
     private static func balancer(_ port: String, _ keyPath: WritableKeyPath<Self, HostPort>, for users: String)
