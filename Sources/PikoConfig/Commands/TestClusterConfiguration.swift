@@ -36,6 +36,8 @@ public struct TestClusterConfiguration: Equatable, Sendable {
                 "churn.interval", \.churnInterval, .duration,
                 "Interval at which a new node replaces the oldest one. 0 disables it."),
         ]
+
+        // Swift 6.0, which builds for ARM, cannot type-check this list as one expression.
         var keys: [ConfigurationKey<Self>] = own.live()
         keys += [balancer("proxy", \.proxy, for: "clients"), balancer("upstream", \.upstream, for: "agents")]
         keys.append(balancer("admin", \.admin, for: "metrics, health and status"))
