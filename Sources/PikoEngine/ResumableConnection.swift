@@ -18,6 +18,8 @@ public final class ResumableConnection {
     public var onUnconfirmedEarlyBytes: () -> Void = {}
     /// Whether it has closed after the peer acknowledged all of its bytes. Set before `onClose` runs.
     public fileprivate(set) var isCompleted: Bool = false
+    /// Whether it has carried bytes, and then closed without being completed. Set before `onClose` runs.
+    public fileprivate(set) var isCutShort: Bool = false
     /// Called once, when the connection has closed.
     public var onClose: () -> Void = {}
 
@@ -115,6 +117,9 @@ public final class ResumableConnection {
     /// Tells the peer that the connection is in use. The side that dialled calls it at the start.
     public func greet() { connection.stream.map { cuv_resume_greet($0) } }
 
+    /// False if its first carrier is a tunnel stream that was not accepted.
+    public var isAccepted: Bool { connection.stream.map { cuv_resume_was_accepted($0) } ?? false }
+
     /// Whether the peer has sent more than early bytes. If not, it may not know that the connection exists.
     public var hasHeardPeer: Bool { connection.stream.map { cuv_resume_was_heard($0) } ?? false }
 
@@ -185,6 +190,7 @@ nonisolated(unsafe) private let resumeTable: UnsafePointer<cuv_resume_events> = 
         on_lost: { context, _, error in resumable(context).onLoss(EngineError(code: error)) },
         on_early_unconfirmed: { context in resumable(context).onUnconfirmedEarlyBytes() },
         on_completed: { context in resumable(context).isCompleted = true },
+        on_cut_short: { context in resumable(context).isCutShort = true },
         on_released: { context in
             let this = resumable(context)
             let onClose = this.onClose

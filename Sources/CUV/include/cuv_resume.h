@@ -18,6 +18,8 @@ typedef struct cuv_resume_events {
     /// Called before on_released if the user has closed the stream, and the peer has acknowledged all of its bytes.
     /// The peer may still miss the last frame, and try to continue. May be NULL.
     void (*on_completed)(void *ctx);
+    /// Called instead of on_completed if the stream has carried bytes, and has ended in another way. May be NULL.
+    void (*on_cut_short)(void *ctx);
     /// The last call, after the owner's on_closed.
     void (*on_released)(void *ctx);
 } cuv_resume_events;
@@ -121,6 +123,8 @@ bool cuv_resume_compress(cuv_stream *stream, cuv_compressed_sizes *sizes);
 /// Returns how many written bytes the peer has not acknowledged, also after a failure; -1 if the stream is not
 /// resumable. Loop thread only.
 int64_t cuv_resume_unacknowledged(const cuv_stream *stream);
+/// Returns false if the first carrier is a tunnel stream that was not accepted. Loop thread only.
+bool cuv_resume_was_accepted(const cuv_stream *stream);
 /// Returns whether the peer has ever sent something besides early bytes. Loop thread only.
 bool cuv_resume_was_heard(const cuv_stream *stream);
 /// Returns whether on_early_unconfirmed would be called if the stream ended now. Loop thread only.

@@ -591,6 +591,10 @@ void cuv_resume_greet(cuv_stream *stream) {
     send_ack(r);
 }
 
+bool cuv_resume_was_accepted(const cuv_stream *stream) {
+    return stream->carrier ? !cuv_yamux_holds_ack(stream->carrier) : !resumable_of(stream)->was_refused;
+}
+
 bool cuv_resume_was_heard(const cuv_stream *stream) { return resumable_of(stream)->was_heard; }
 bool cuv_resume_has_unconfirmed_early(const cuv_stream *stream) { return has_unconfirmed_early(resumable_of(stream)); }
 
@@ -680,6 +684,8 @@ static void free_stream(cuv_stream *stream) {
     void *ctx = r->events_ctx;
     if (has_unconfirmed_early(r) && events->on_early_unconfirmed) events->on_early_unconfirmed(ctx);
     if (r->is_completed && events->on_completed) events->on_completed(ctx);
+    bool has_carried = r->end.sent > 0 || r->end.received > 0;
+    if (!r->is_completed && has_carried && events->on_cut_short) events->on_cut_short(ctx);
     cuv_timer_free(&r->timer);
     path_monitor_free(r->watch);
     cuv_window_end(&r->window, &r->growth, cuv_loop_now_ms(stream->loop));

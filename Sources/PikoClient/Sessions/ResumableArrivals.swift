@@ -40,6 +40,8 @@ final class ResumableArrivals {
     private var disowned = RecentIDs()
     /// Connections that have ended in order. A forward that has missed the last frame must not report a loss.
     private var completed: RecentIDs = RecentIDs(generationSize: 1024)
+    /// Connections that have carried bytes, and then ended in another way.
+    private var cutShort: RecentIDs = RecentIDs(generationSize: 1024)
     private var lateCount = 0
     private var isDraining = false
     /// Runs while the connections from before the drain still resume.
@@ -95,7 +97,7 @@ final class ResumableArrivals {
 
     /// False if the service could otherwise get the client's first bytes twice.
     private func mayBegin(_ id: ResumptionID) -> Bool {
-        !disowned.contains(id) && !usedEarlyBytes.contains(id)
+        !disowned.contains(id) && !usedEarlyBytes.contains(id) && !completed.contains(id)
             && entries[id]?.connection.hasUnconfirmedEarlyBytes != true
     }
 
@@ -106,8 +108,10 @@ final class ResumableArrivals {
     }
 
     private func begin(_ stream: Connection, _ id: ResumptionID, _ first: [UInt8]) -> Connection? {
-        abandonLostAttempt(id)
-        guard entries[id] == nil, let resumable = try? ResumableConnection.start(on: stream, first: first) else {
+        repeatOpening(of: id, on: stream)
+        guard entries[id] == nil else { return nil }
+
+        guard let resumable = try? ResumableConnection.start(on: stream, first: first) else {
             stream.abort()
             return nil
         }
@@ -119,6 +123,7 @@ final class ResumableArrivals {
         resumable.onUnconfirmedEarlyBytes = { [weak self] in self?.usedEarlyBytes.insert(id) }
         resumable.onClose = { [weak self, unowned resumable] in
             if resumable.isCompleted { self?.completed.insert(id) }
+            if resumable.isCutShort { self?.cutShort.insert(id) }
             self?.stopWaiting(id)
             self?.entries[id] = nil
         }
@@ -126,13 +131,20 @@ final class ResumableArrivals {
         return resumable.connection
     }
 
-    /// If a tunnel fails before the node gets our acceptance, the node begins the connection again, with the same id.
-    /// An attempt on a healthy tunnel stays: the duplicate is then the older one, which a resumed tunnel has resent.
-    private func abandonLostAttempt(_ id: ResumptionID) {
-        guard let entry = entries[id], !entry.connection.hasHeardPeer, entry.hasMetSilence || entry.timer != nil
-        else { return }
+    /// If a tunnel fails before the node gets our acceptance, the node repeats the opening with the same id. A resumed
+    /// tunnel may also bring the first opening after the second. We cannot tell which one the forward has got, so the
+    /// connection moves to the last one, and keeps its service. If that one is stale, the forward resumes.
+    private func repeatOpening(of id: ResumptionID, on stream: Connection) {
+        guard let entry = entries[id] else { return }
+        let isInDoubt: Bool = entry.latest == 0 && !entry.connection.hasHeardPeer
+        guard isInDoubt, entry.hasMetSilence || entry.timer != nil else { return stream.abort() }
 
-        stopWaiting(id)
+        if entry.connection.isAccepted {
+            stream.accept()
+            return move(id, entry, to: stream)
+        }
+
+        // No byte has passed yet. We begin anew, so that the node can still try another agent if the dial fails.
         entries[id] = nil
         entry.connection.onLoss = { _ in }
         entry.connection.onClose = {}
@@ -151,8 +163,15 @@ final class ResumableArrivals {
         }
         guard ticket.attempt > entry.latest else { return stream.abort() }
         entries[ticket.id]?.latest = ticket.attempt
-        entries[ticket.id]?.timer = nil
-        stopWaiting(ticket.id)
+        // The entry may stem from a stale opening, and the forward's position from another connection to the service.
+        if !entry.connection.hasHeardPeer, cutShort.contains(ticket.id) { entry.connection.giveUp(.forgotten) }
+        move(ticket.id, entry, to: stream)
+    }
+
+    private func move(_ id: ResumptionID, _ entry: Entry, to stream: Connection) {
+        guard !stream.isClosing else { return }
+        entries[id]?.timer = nil
+        stopWaiting(id)
         entry.connection.resume(on: stream)
     }
 
