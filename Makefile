@@ -181,7 +181,8 @@ portable: programs
 	scripts/check-macos
 	scripts/check-macos --symbols .build/tests/debug
 	scripts/link-portable pikoPackageTests
-	.build/portable/pikoPackageTests --testing-library swift-testing --filter PikoTests
+	@# The fallbacks cannot tell which user has connected.
+	.build/portable/pikoPackageTests --testing-library swift-testing --filter PikoTests --skip onlyANamedPortAdmitsOtherUsers
 	scripts/link-portable piko
 	PIKO_BIN=$(CURDIR)/.build/portable/piko $(PYTHON) -m pytest -q $(PORTABLE) --loops 2 \
 		-m "not (alone or slow or long or linux)" $(PARALLEL)
