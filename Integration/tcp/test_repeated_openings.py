@@ -6,6 +6,7 @@ A fake node sends both in a chosen order, and speaks for the forward. See "Resum
 
 import itertools
 import os
+import queue
 import socket
 import struct
 
@@ -19,7 +20,7 @@ from peer.websocket import WebSocket
 from peer.wire import Wire
 
 pytestmark = [pytest.mark.plain("the node is a fake"), pytest.mark.tokenless("the node is a fake")]
-INVALID, DATA, ACK, RESET = 0, 1, 2, 4
+INVALID, DATA, ACK, RESET, EARLY = 0, 1, 2, 4, 9
 GREETING = 8
 
 
@@ -148,6 +149,31 @@ def test_a_session_that_has_ended_does_not_continue_on_a_stale_opening(session, 
 
     resumed = session.resume(GREETING, then=frame(DATA, b"echo"))
     assert receive(resumed, 4) is None
+
+
+def test_early_bytes_of_an_ended_session_reach_the_service_once(session):
+    received = queue.Queue()
+
+    def record(conn):
+        while data := conn.read_some():
+            received.put(data)
+
+    session.service.fresh(record)
+    live = session.open()
+    live.sendall(frame(EARLY, b"INSERT") + ack(0))
+    assert received.get(timeout=10) == b"INSERT"
+    live.sendall(frame(INVALID, b""))
+    eventually(lambda: live.ended or live.broken)
+    session.cut(live)
+    session.cut(session.open())
+
+    resumed = session.resume(0, then=frame(DATA, b"INSERT"))
+    assert receive(resumed, 1) is None
+
+    # The forward may now start over with another id, so this one must stay closed.
+    session.cut(resumed)
+    assert not session.open().accepted
+    assert received.empty()
 
 
 @pytest.mark.slow

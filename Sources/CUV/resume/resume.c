@@ -684,7 +684,7 @@ static void free_stream(cuv_stream *stream) {
     void *ctx = r->events_ctx;
     if (has_unconfirmed_early(r) && events->on_early_unconfirmed) events->on_early_unconfirmed(ctx);
     if (r->is_completed && events->on_completed) events->on_completed(ctx);
-    bool has_carried = r->end.sent > 0 || r->end.received > 0;
+    bool has_carried = r->end.sent > 0 || r->was_heard;
     if (!r->is_completed && has_carried && events->on_cut_short) events->on_cut_short(ctx);
     cuv_timer_free(&r->timer);
     path_monitor_free(r->watch);

@@ -164,7 +164,10 @@ final class ResumableArrivals {
         guard ticket.attempt > entry.latest else { return stream.abort() }
         entries[ticket.id]?.latest = ticket.attempt
         // The entry may stem from a stale opening, and the forward's position from another connection to the service.
-        if !entry.connection.hasHeardPeer, cutShort.contains(ticket.id) { entry.connection.giveUp(.forgotten) }
+        if !entry.connection.hasHeardPeer, cutShort.contains(ticket.id) {
+            disowned.insert(ticket.id)
+            entry.connection.giveUp(.forgotten)
+        }
         move(ticket.id, entry, to: stream)
     }
 
