@@ -38,7 +38,7 @@ def test_a_client_gets_no_credit_that_its_body_cannot_need(piko):
         piko.agent("http", node, "web", service.addr)
         frames = initial_window(client) // FRAME - 1
 
-        fields = [*(piko.tokens.headers if piko.tokens else ()), ("content-length", str(frames * FRAME + 1))]
+        fields = [*(piko.tokens.headers.items() if piko.tokens else ()), ("content-length", str(frames * FRAME + 1))]
         post = b"\x83" + request_block("web", fields)[1:]
         client.send(frame(SETTINGS, 0, flags=ACK) + frame(HEADERS, 1, post, END_HEADERS) + frame(DATA, 1, bytes(FRAME)) * frames)
         client.send(frame(PING, 0, bytes(8)))
