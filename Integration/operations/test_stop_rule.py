@@ -369,6 +369,7 @@ def test_a_stopping_agent_serves_a_request_across_an_outage(piko, in_flight, sec
         conn.read_body(head)
         has_arrived.set()
         may_respond.wait(60)
+        time.sleep(0.2)  # so that the agent sees the request when it looks for remaining work
         conn.reply(200, b"done")
 
     node = piko.server()

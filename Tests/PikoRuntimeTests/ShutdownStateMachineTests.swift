@@ -92,6 +92,12 @@ import Testing
         #expect(shutDown([], deliversUntil: Self.forever) == Outcome(drain: 0, end: 20_000, warning: .gracePeriodOver))
     }
 
+    @Test func aRequestThatAnOutageHasDelayedGetsTheTimeForFinishing() {
+        #expect(shutDown([3000..<3400], deliversUntil: 3100) == Outcome(drain: 0, end: 3400))
+        let endless: Outcome? = shutDown([3000..<Self.forever], deliversUntil: 3100)
+        #expect(endless == Outcome(drain: 0, end: 8000, warning: .laterWorkCut))
+    }
+
     @Test(arguments: [1000, 3500, 6000, 9000])
     func aSecondSignalEndsEachState(at time: Int) {
         let outcome = shutDown([-10..<3000, 2900..<7000], deliversUntil: 12_000, secondSignal: time)

@@ -29,10 +29,9 @@ struct ShutdownStateMachine {
         case serving(until: Deadline)
         /// Gives the last clients time to finish.
         case closing(until: Deadline)
-        /// Waits for the later work that is younger than `finishing`.
+        /// Waits for the earlier work, for later work that is younger than `finishing`, and for tunnels that still
+        /// deliver the last bytes. After an outage, a tunnel may bring requests even now.
         case finishing
-        /// Waits for the earlier work, and for tunnels that still deliver the last bytes of finished work.
-        case flushing
     }
 
     private let began: Deadline
@@ -68,11 +67,10 @@ struct ShutdownStateMachine {
             if mayWait, now < deadline, !work.isIdle { return .wait(until: deadline) }
             state = .finishing
         case .finishing:
-            if mayWait, hasYoungWork(work, begunBy: .distantFuture, now: now) { return .wait(until: end) }
-            state = .flushing
-        case .flushing:
             if work.isIdle { return .end(warning: nil) }
             if mayWait, !work.hasOpenWork || hasEarlierWork(work) { return .wait(until: end) }
+            // Asked last, because a request may arrive between two questions.
+            if mayWait, hasYoungWork(work, begunBy: .distantFuture, now: now) { return .wait(until: end) }
             return .end(warning: isUrged ? .stoppedAtOnce : now < end ? .laterWorkCut : .gracePeriodOver)
         }
         return poll(work, isUrged: isUrged, now: now)
