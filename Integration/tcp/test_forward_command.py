@@ -306,6 +306,7 @@ def test_a_database_client_s_port_refuses_a_sender_that_has_closed(piko: Piko, t
 
 
 @pytest.mark.require("root")
+@pytest.mark.linux("only Linux tells which user has connected")
 @pytest.mark.parametrize("port", ["temporary", "0", "named"])
 def test_only_a_named_port_admits_other_users(forward: list, port: str) -> None:
     """The user 60001 is a descendant of the command, and 60002 is not."""
