@@ -98,6 +98,23 @@ import Testing
         #expect(endless == Outcome(drain: 0, end: 8000, warning: .laterWorkCut))
     }
 
+    @Test func workThatFinishesBetweenTwoQuestionsStillDeliversItsLastBytes() {
+        final class FinishingWork: RemainingWork {
+            let isIdle: Bool = false
+            var hasOpenWork: Bool = true
+
+            func hasOpenWork(begunAfter start: Deadline?, by end: Deadline) -> Bool {
+                hasOpenWork = false
+                return false
+            }
+        }
+
+        var machine = ShutdownStateMachine(
+            began: Self.time(0), grace: .seconds(20), closing: .seconds(1), finishing: .seconds(5))
+        #expect(machine.poll(FinishingWork(), isUrged: false, now: Self.time(0)) == .drain)
+        #expect(machine.poll(FinishingWork(), isUrged: false, now: Self.time(1000)) == .wait(until: Self.time(20_000)))
+    }
+
     @Test(arguments: [1000, 3500, 6000, 9000])
     func aSecondSignalEndsEachState(at time: Int) {
         let outcome = shutDown([-10..<3000, 2900..<7000], deliversUntil: 12_000, secondSignal: time)

@@ -69,8 +69,9 @@ struct ShutdownStateMachine {
         case .finishing:
             if work.isIdle { return .end(warning: nil) }
             if mayWait, !work.hasOpenWork || hasEarlierWork(work) { return .wait(until: end) }
-            // Asked last, because a request may arrive between two questions.
             if mayWait, hasYoungWork(work, begunBy: .distantFuture, now: now) { return .wait(until: end) }
+            // Work may begin or finish between two questions, so this one is asked before and after the others.
+            if mayWait, !work.hasOpenWork { return .wait(until: end) }
             return .end(warning: isUrged ? .stoppedAtOnce : now < end ? .laterWorkCut : .gracePeriodOver)
         }
         return poll(work, isUrged: isUrged, now: now)
