@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: MIT
-"""After a cut, a node repeats the opening of a session, and the resumed tunnel may bring the first one later.
-
-A fake node sends both in a chosen order, and speaks for the forward. See "Resumable connections" in protocol.md.
-"""
+# After a cut, a node repeats the opening of a session, and the resumed tunnel may bring the first one later. A fake
+# node sends both in a chosen order, and speaks for the forward. See "Resumable connections" in protocol.md.
 
 import itertools
 import os
